@@ -1,10 +1,10 @@
-//! Names the sources of the data plane by a hash, so that a running one is replaced when they change and only then.
+//! Hashes the data plane's sources into a build ID, so that a running data plane is replaced only when they change.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 
-/// What runs in the data plane's process, beside libraries.
+/// The code that runs in the data plane process, excluding dependencies.
 const SOURCES: &[&str] = &[
     "src/dataplane",
     "src/dns.rs",
@@ -15,7 +15,7 @@ const SOURCES: &[&str] = &[
     "../net/pod/src/policies",
     "../net/pod/src/services",
     "../dns/src",
-    // It writes what the data plane reads.
+    // It writes a format that the data plane reads.
     "../crates/network-policy/src",
     "../crates/ingress/src",
     "../crates/routing/src",
@@ -33,7 +33,7 @@ fn main() {
     println!("cargo:rustc-env=DATAPLANE_BUILD={:016x}", hasher.finish());
 }
 
-/// What only tests build: no reason to replace a running data plane.
+/// Test-only code, which is no reason to replace a running data plane.
 const TESTS: &[&str] = &["tests", "tests.rs", "fuzz.rs"];
 
 /// Returns the non-test files at or below `path`, in order.

@@ -1,4 +1,4 @@
-//! Runs this node's API server while the node is a voter. Who accepts its clients says `api_port.rs`.
+//! Runs this node's API server while the node is a voter. `ApiPort` accepts its client connections.
 
 pub(crate) mod api_port;
 
@@ -26,38 +26,38 @@ use crate::pki::secrets::{CERTIFICATE_VALIDITY, Secrets};
 use crate::{monitoring::metrics, pki::cluster_key};
 use supervisor::{Error, Next, Rules, Work};
 
-/// Looked at although nothing was heard.
+/// Resync interval.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// How the host treats [`Api`].
+/// Returns the supervision settings for [`Api`].
 pub fn rules() -> Rules<()> {
     Rules { name: "api", deadline: Duration::from_secs(30), resync: Some((PERIOD, vec![()])) }
 }
 
-/// See the file's head.
+/// The actor that starts, reconfigures and stops the API server.
 pub struct Api {
     context: Arc<Context>,
-    /// What the present server goes by.
+    /// The TLS and authentication settings of the running server.
     terms: Mutex<Terms>,
-    /// When it was issued.
+    /// When the serving certificate was issued.
     issued: Mutex<SystemTime>,
-    /// In which term that was last done, and with which authorities.
+    /// The Raft term and the CA bundle of the last bootstrap.
     bootstrapped: Mutex<Option<(u64, String)>>,
 }
 
-/// What an API server is told anew about when it changes.
+/// Settings whose change requires reconfiguring the API server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Terms {
-    /// Names that its certificate carries.
+    /// Subject alternative names of the serving certificate.
     names: BTreeSet<String>,
-    /// Authorities and keys.
+    /// Fingerprints of the CAs and keys in use.
     edition: Vec<KeyFingerprint>,
-    /// Client certificates that count no more.
+    /// Revoked client certificates.
     revoked: Revoked,
 }
 
 impl Api {
-    /// Serves the node of this context.
+    /// Creates the actor.
     pub fn new(context: Arc<Context>) -> Self {
         Self { context, terms: Mutex::default(), issued: SystemTime::UNIX_EPOCH.into(), bootstrapped: Mutex::default() }
     }
@@ -79,13 +79,13 @@ impl Api {
 
     fn stop(&self) {
         if let Some(server) = self.context.api.send_replace(None) {
-            info!("API server ends: this node votes no longer");
+            info!("stopping the API server: this node is no longer a voter");
             tokio::spawn(async move { server.drain().await });
         }
         *self.terms.lock() = Terms::default();
     }
 
-    /// Starts the server, or tells it anew what it goes by where that has changed or its certificate ages.
+    /// Starts the server, or reconfigures it if its settings changed or its certificate is due for renewal.
     fn start(&self, view: &View, secrets: &Secrets) -> Result<(), Error> {
         let (mut names, now) = (names(view, &self.context.members(view)), clock::system());
         let settings = settings(view, &self.context);
@@ -107,14 +107,15 @@ impl Api {
                 let collector = metrics::collector(self.context.clone());
                 server.metrics().register(|registry| registry.register_collector(collector));
                 self.context.api.send_replace(Some(Serving::start(server)));
-                info!(listen = %self.context.config.api_listen, "API server runs");
+                info!(listen = %self.context.config.api_listen, "API server started");
             }
         }
         (*self.terms.lock(), *self.issued.lock()) = (terms, now);
         Ok(())
     }
 
-    /// Once in each term that this node leads, and with other authorities: what every cluster must hold.
+    /// Creates the objects that every cluster must have. Runs on the leader once per term, and again when the CAs
+    /// change.
     async fn bootstrap(&self, secrets: &Secrets) -> Result<(), Error> {
         let Some(term) = self.context.leading() else { return Ok(()) };
         let (server, wanted) = (self.context.api.borrow().clone(), Some((term, secrets.api_authority_pem())));
@@ -134,12 +135,13 @@ impl Work for Api {
     }
 }
 
-/// Whether a certificate of then need not be issued anew: neither near its end, nor from a future that the clock has left.
+/// Returns whether a certificate issued at `issued` needs no renewal: it is in the first half of its lifetime, and the
+/// clock has not moved back before it.
 fn fresh(issued: SystemTime, now: SystemTime) -> bool {
     now.duration_since(issued).is_ok_and(|age| age < CERTIFICATE_VALIDITY / 2)
 }
 
-/// The operator's settings, with the cluster's ranges and the address that others know this node by.
+/// Returns the operator's settings, completed with the cluster's Service ranges and this node's advertised address.
 fn settings(view: &View, context: &Context) -> apiserver::Config {
     let ranges = member::cluster(view).map(|cluster| cluster.service_ranges).unwrap_or_default();
     let mut settings = context.config.api.clone();
@@ -154,7 +156,7 @@ fn settings(view: &View, context: &Context) -> apiserver::Config {
     settings
 }
 
-/// Names and addresses clients may call any member by: the connection may end on this voter.
+/// Returns the names and addresses of all members, because a connection to any of them may be relayed to this voter.
 fn names(view: &View, members: &[Arc<Member>]) -> BTreeSet<String> {
     let domain = member::cluster(view).map(|cluster| cluster.domain).unwrap_or_default();
     let fixed = ["localhost", "127.0.0.1", "::1", "kubernetes", "kubernetes.default", "kubernetes.default.svc"];
@@ -173,7 +175,7 @@ fn san(name: &str) -> San {
     name.parse::<IpAddr>().map_or_else(|_| San::Dns(name.into()), San::Ip)
 }
 
-/// The voter's side of a pipe.
+/// Serves API connections that other nodes relay to this voter.
 #[derive(Debug)]
 pub struct Piped(pub Arc<Context>);
 
@@ -197,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_certificate_is_renewed_long_before_it_ends_and_when_the_clock_is_set_back() {
+    fn renews_serving_certificate_early_and_after_clock_rollback() {
         let (issued, day) = (SystemTime::UNIX_EPOCH + CERTIFICATE_VALIDITY * 50, Duration::from_secs(86_400));
         assert!(fresh(issued, issued) && fresh(issued, issued + day * 180));
         assert!(!fresh(issued, issued + day * 183) && !fresh(issued, issued - day));

@@ -1,4 +1,5 @@
-//! From a data directory to a running agreement: found, join or resume. Every check comes before the first change.
+//! Starts Raft from a data directory by bootstrapping a cluster, joining one or resuming. All checks run before
+//! anything is changed.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -38,36 +39,36 @@ pub(crate) use containers::open as runtime;
 pub use error::StartError;
 pub(crate) use found::first_member;
 
-/// How a node comes to be part of a cluster.
+/// How a node starts.
 #[derive(Debug)]
 pub enum Entrance {
-    /// Goes on where it was, or founds a cluster in an empty data directory.
+    /// Resume as an existing member, or bootstrap a cluster in an empty data directory.
     Up,
-    /// Joins a cluster through one of these addresses.
+    /// Join a cluster through one of the given addresses.
     Join {
-        /// Control endpoints of members.
+        /// Control addresses of existing members.
         addresses: Vec<SocketAddr>,
-        /// What admits it.
+        /// The join token.
         token: Token,
-        /// Take over the name of a member that is gone.
+        /// Take over the name of a member that no longer exists.
         replace: bool,
     },
 }
 
-/// How a node came to be part of its cluster.
+/// How a started node became a member of its cluster.
 #[derive(Debug)]
 pub enum Origin {
-    /// It founded the cluster just now; the token admits the next node.
+    /// The node bootstrapped a new cluster. The token lets the next node join.
     Founded(Token),
-    /// It joined just now.
+    /// The node just joined.
     Joined,
-    /// It was a member before, and goes on.
+    /// The node was already a member and resumed.
     Resumed,
-    /// It was asked to join the cluster that it is a member of.
+    /// The node was told to join a cluster that it already belongs to.
     AlreadyMember,
 }
 
-/// A node up to its agreement.
+/// A node whose Raft instance is running, before its actors start.
 pub(crate) struct Booted {
     pub(crate) context: Context,
     pub(crate) origin: Origin,
@@ -78,7 +79,7 @@ pub(crate) async fn listen(address: SocketAddr) -> Result<TcpListener, StartErro
     TcpListener::bind(address).await.map_err(|source| StartError::Listen { address, source })
 }
 
-/// Everything up to a running agreement.
+/// Runs all startup steps up to and including starting Raft.
 pub(crate) async fn boot(config: Config, entrance: Entrance) -> Result<Booted, StartError> {
     log_place::check(config.log_dir.as_deref())?;
     let socket = net_cluster::bind(config.listen, "--listen")?;
@@ -126,7 +127,7 @@ pub(crate) fn node_name(config: &Config) -> Result<String, StartError> {
     if usable { Ok(host) } else { Err(StartError::Name(host)) }
 }
 
-/// A cluster that makes use of what this release does not know is not for it.
+/// Rejects a cluster whose feature level is newer than this release supports.
 fn known_level(level: u32) -> Result<(), StartError> {
     let ours = features::NEWEST;
     if level > ours { Err(StartError::FeatureLevel { level, ours }) } else { Ok(()) }
@@ -163,7 +164,7 @@ async fn assemble(
 ) -> Result<Context, StartError> {
     let runtime = containers::open(&config)?;
     let logs = config.data_dir.join("logs/pods");
-    // Heard again soon; a damaged file is as good as none.
+    // The feed is fetched again soon, so a corrupted file is treated as missing.
     let feed: Option<Arc<Feed>> = home.read(FEED)?.and_then(|bytes| serde_json::from_slice(&bytes).ok()).map(Arc::new);
     known_level(feed.as_ref().map_or(0, |feed| feed.feature_level))?;
     let (certificate, authority) = (known.certificate.clone(), known.authority.clone());
@@ -213,7 +214,7 @@ async fn assemble(
     })
 }
 
-/// Where this node's log lies.
+/// Opens the disk that holds this node's Raft log.
 fn disk(config: &Config, home: &Home) -> Result<Arc<dyn Disk>, StartError> {
     log_place::settle(home, config.log_dir.as_deref())?;
     let disk = FileDisk::open(&home.path("raft"))?;
@@ -223,7 +224,7 @@ fn disk(config: &Config, home: &Home) -> Result<Arc<dyn Disk>, StartError> {
     })
 }
 
-/// The key that seals this node's log; made with the first log.
+/// Returns the key that encrypts this node's Raft log, creating it on first use.
 fn disk_key(home: &Home) -> Result<[u8; 32], StartError> {
     if let Some(key) = home.key(DISK_KEY)? {
         return Ok(key);
@@ -233,7 +234,7 @@ fn disk_key(home: &Home) -> Result<[u8; 32], StartError> {
     Ok(key)
 }
 
-/// What is stored of a token.
+/// Builds the stored record of a join token.
 pub fn token_record(token: &Token, now: i64, ttl_seconds: i64, once: bool) -> TokenRecord {
     TokenRecord {
         id: token.id.to_string(),

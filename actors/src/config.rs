@@ -1,5 +1,5 @@
-//! Settings of one node: what an operator may put into the configuration file, the environment or flags.
-//! All is checked by [`Config::check`] before anything binds.
+//! A node's settings, from the configuration file, the environment or flags. [`Config::check`] validates them before
+//! any port is bound.
 
 pub mod machine;
 
@@ -13,80 +13,83 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::machine::Machine;
 
-/// Smallest and largest prefix of one node's IPv4 pod range: 2 to 32,766 pods.
+/// Allowed prefix lengths of a node's IPv4 pod range: 2 to 32,766 pods.
 const NODE_PREFIXES: std::ops::RangeInclusive<u8> = 17..=30;
 
-/// Usable [`Config::voter_dead_seconds`]: shorter is noise, longer is never.
+/// Allowed values of [`Config::voter_dead_seconds`].
 const VOTER_DEAD_SECONDS: std::ops::RangeInclusive<u64> = 2..=86_400;
 
-/// Settings of one node. The cluster's own (ranges, domain) count only where it is founded.
+/// A node's settings. Cluster-wide settings (ranges, domain) apply only when the cluster is bootstrapped.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct Config {
-    /// Name of the node; empty takes the host's name.
+    /// Node name. Defaults to the hostname.
     pub name: String,
-    /// Everything the node keeps.
+    /// Directory for all of the node's persistent data.
     pub data_dir: PathBuf,
-    /// Folder for the log and its snapshots, on a disk of its own; unset, they lie in the data directory. They move with
-    /// the setting when the node starts.
+    /// Directory for the Raft log and snapshots, usually on a dedicated disk. Defaults to the data directory. If it
+    /// changes, the files are moved at startup.
     #[serde(rename = "raftDir")]
     pub log_dir: Option<PathBuf>,
     /// Control endpoint, UDP.
     pub listen: SocketAddr,
     /// API endpoint, TCP.
     pub api_listen: SocketAddr,
-    /// Addresses others reach this node at, one a family; empty takes that of the default route.
+    /// Addresses at which other nodes reach this node, one per IP family. Defaults to the source address of the default
+    /// route.
     pub advertise: Vec<IpAddr>,
-    /// Whether this node may vote; unset, it stays as the cluster has it, which is `auto` at first.
+    /// Whether this node may become a voter. If unset, the value in the member record stays, which is initially `auto`.
     pub voter: Option<VoterPreference>,
-    /// Failure zone of this node (`topology.kubernetes.io/zone`); empty, it stays as the cluster has it.
+    /// Failure zone of this node (`topology.kubernetes.io/zone`). If empty, the value in the member record stays.
     pub zone: String,
-    /// `external`: a cloud-controller-manager of the operator's own looks after this node, and after Services of type LoadBalancer.
+    /// Set to `external` if an external cloud-controller-manager manages this node and Services of type LoadBalancer.
     pub cloud_provider: String,
-    /// What the cloud calls this machine, for `spec.providerID` of its Node object.
+    /// The cloud's ID of this machine, for `spec.providerID` of its Node.
     pub provider_id: String,
     /// Labels for its Node object.
     pub labels: BTreeMap<String, String>,
-    /// Founding only: ranges that nodes' pod ranges are cut from, one a family.
+    /// Bootstrap only: CIDRs from which nodes' pod ranges are allocated, one per IP family.
     pub pod_ranges: Vec<IpNet>,
-    /// Founding only: ranges of Services' addresses, one a family.
+    /// Bootstrap only: Service CIDRs, one per IP family.
     pub service_ranges: Vec<IpNet>,
-    /// Founding only: prefix length of one node's IPv4 pod range.
+    /// Bootstrap only: prefix length of each node's IPv4 pod range.
     pub node_prefix: u8,
-    /// Founding only: suffix of Services' DNS names.
+    /// Bootstrap only: the cluster's DNS domain.
     pub domain: String,
-    /// Largest quorum: 1, 3 or 5.
+    /// Maximum number of voters: 1, 3 or 5.
     pub max_voters: usize,
-    /// A voter silent for so many seconds is replaced by another member, while quorum holds. The leader's setting counts.
+    /// A voter that is unreachable for this many seconds is replaced by another member, if there is still a quorum. The
+    /// leader's value applies.
     #[serde(rename = "voterFailureTimeout", with = "clock::duration::seconds")]
     pub voter_dead_seconds: u64,
-    /// Whether this node runs pods, which needs root and containerd. Without, it serves the API and has no Node object.
+    /// Whether this node runs pods, which requires root and containerd. Otherwise it only serves the API and has no
+    /// Node object.
     pub pods: bool,
-    /// What a reboot ends: network namespaces, sandboxes, the data plane's socket.
+    /// Directory for state that does not survive a reboot: network namespaces, sandboxes and the data plane's socket.
     pub state_dir: PathBuf,
-    /// Where others look for containers' logs: they are in its folders `pods` and `containers`.
+    /// Directory in which log collectors find container logs, under `pods` and `containers`.
     pub pod_logs: PathBuf,
-    /// Pods' endpoint, UDP: packets between pods on different nodes.
+    /// Overlay endpoint, UDP, for traffic between pods on different nodes.
     pub pods_listen: SocketAddr,
-    /// Files in it are pods that this node runs by itself.
+    /// Directory of static pod manifests.
     pub static_pods: PathBuf,
-    /// Where plugins look for a kubelet to offer devices to, such as GPUs.
+    /// Directory in which device plugins, such as those for GPUs, register with the kubelet.
     pub device_plugins: PathBuf,
-    /// The kubelet's own endpoint, TCP: tools ask it for logs and what pods use.
+    /// Kubelet API endpoint, TCP, which serves logs and resource usage.
     pub kubelet_listen: SocketAddr,
-    /// Whether addresses that Services claim by `externalIPs` lead to them here: whoever may write a Service can take anybody's
-    /// traffic by them (CVE-2020-8554).
+    /// Whether this node routes a Service's `externalIPs`. Anyone who can write a Service can use them to intercept
+    /// traffic (CVE-2020-8554).
     pub allow_external_ips: bool,
-    /// Who runs the containers.
+    /// Container runtime settings.
     pub containerd: Containerd,
-    /// A file in which `mesh chaos` asks this node to break itself; only nodes that are there to be broken have one.
+    /// File through which `mesh chaos` injects faults. Set it only on test nodes.
     pub chaos_hooks: Option<PathBuf>,
-    /// What runs its containers in place of this machine: no setting, but for many nodes in one process.
+    /// A simulated machine, for running many nodes in one process. Not a user setting.
     #[serde(skip)]
     pub machine: Option<Machine>,
-    /// The API server's own settings.
+    /// API server settings.
     pub api: apiserver::Config,
-    /// The agreement's own settings.
+    /// Raft settings.
     pub consensus: consensus::Config,
 }
 
@@ -127,21 +130,22 @@ impl Default for Config {
     }
 }
 
-/// How containerd is reached. Nodes that share one need a namespace each.
+/// How to connect to containerd. Nodes that share one containerd need separate namespaces.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct Containerd {
-    /// Its socket.
+    /// Path of the containerd socket.
     pub socket: PathBuf,
-    /// Our namespace in it: what others run there is not ours.
+    /// The containerd namespace. Containers in other namespaces are left alone.
     pub namespace: String,
-    /// Who keeps root filesystems: `overlayfs`, or `native` where that does not work.
+    /// The snapshotter: `overlayfs`, or `native` if overlayfs does not work.
     pub snapshotter: String,
-    /// Folders of `HOST/hosts.toml`: mirrors, authorities and plain HTTP, as containerd's users know them.
+    /// Directories of `HOST/hosts.toml` files in containerd's format, which configure mirrors, CAs and plain HTTP.
     pub registries: Vec<PathBuf>,
-    /// Its own configuration: RuntimeClasses name the runtimes in it.
+    /// containerd's configuration file, which defines the runtimes that RuntimeClasses refer to.
     pub config: PathBuf,
-    /// A folder of programs that know credentials: `config.yaml`, a CredentialProviderConfig, and `bin/`.
+    /// Directory of image credential providers, with a CredentialProviderConfig in `config.yaml` and the executables in
+    /// `bin/`.
     pub credential_providers: PathBuf,
 }
 
@@ -158,23 +162,23 @@ impl Default for Containerd {
     }
 }
 
-/// A setting that cannot work.
+/// An invalid setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {value} is not usable: {remedy}")]
 pub struct ConfigError {
     /// Name of the setting in the configuration file.
     pub field: &'static str,
-    /// What was given.
+    /// The given value.
     pub value: String,
-    /// What to give instead.
+    /// The suggested fix.
     pub remedy: &'static str,
 }
 
 impl Config {
-    /// Checks every setting.
+    /// Validates all settings.
     ///
     /// # Errors
-    /// The first that cannot work.
+    /// Returns the first invalid setting.
     pub fn check(&self) -> Result<(), ConfigError> {
         let errors: [(bool, &'static str, String, &'static str); 9] = [
             (
@@ -187,39 +191,39 @@ impl Config {
                 ![1, 3, 5].contains(&self.max_voters),
                 "maxVoters",
                 self.max_voters.to_string(),
-                "give 1, 3 or 5: an even quorum survives no more than the odd one below it",
+                "use 1, 3 or 5: an even number of voters tolerates no more failures than the odd number below it",
             ),
             (
                 !VOTER_DEAD_SECONDS.contains(&self.voter_dead_seconds),
                 "voterFailureTimeout",
                 format!("{}s", self.voter_dead_seconds),
-                "give 2 to 86400: gossip needs about two seconds to notice a death",
+                "use 2s to 24h: gossip needs about two seconds to detect a failure",
             ),
             (
                 self.voter == Some(VoterPreference::Barred),
                 "voter",
                 "barred".into(),
-                "give auto, prefer or never: only a join token takes the right to vote away",
+                "use auto, prefer or never: only a join token can bar a node from voting",
             ),
             (
                 !["", "external"].contains(&self.cloud_provider.as_str()),
                 "cloudProvider",
                 format!("{:?}", self.cloud_provider),
-                "give external, or nothing: clouds are known to their own controllers",
+                "use external, or leave it unset: there are no built-in cloud providers",
             ),
             (!NODE_PREFIXES.contains(&self.node_prefix), "nodePrefix", self.node_prefix.to_string(), "give 17 to 30"),
             (
                 self.pod_ranges.is_empty() || self.pod_ranges.iter().any(|range| !self.fits(range)),
                 "podRanges",
                 format!("{:?}", self.pod_ranges),
-                "give one range a family, larger than a node's part of it (nodePrefix, /64 for IPv6)",
+                "specify one range per IP family, larger than a node's share of it (nodePrefix, or /64 for IPv6)",
             ),
-            (self.service_ranges.is_empty(), "serviceRanges", "[]".into(), "give one range a family"),
+            (self.service_ranges.is_empty(), "serviceRanges", "[]".into(), "specify one range per IP family"),
             (
                 self.listen.port() == 0 || self.api_listen.port() == 0,
                 "listen",
                 format!("{} and {}", self.listen, self.api_listen),
-                "name the ports: other nodes and kubeconfigs keep them",
+                "specify fixed ports: other nodes and kubeconfigs store them",
             ),
         ];
         match errors.into_iter().find(|(wrong, ..)| *wrong) {
@@ -232,24 +236,24 @@ impl Config {
         range.prefix_len() <= if range.addr().is_ipv4() { self.node_prefix } else { 64 }
     }
 
-    /// Where others reach this node's control endpoint.
+    /// Returns the advertised addresses of the control endpoint.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.reachable(self.listen)
     }
 
-    /// Where others reach this node's API endpoint.
+    /// Returns the advertised addresses of the API endpoint.
     pub fn api_addresses(&self) -> Vec<SocketAddr> {
         self.reachable(self.api_listen)
     }
 
-    /// Where others reach this node's pods' endpoint.
+    /// Returns the advertised addresses of the overlay endpoint.
     pub fn pod_addresses(&self) -> Vec<SocketAddr> {
         self.reachable(self.pods_listen)
     }
 
     fn reachable(&self, listen: SocketAddr) -> Vec<SocketAddr> {
         if !self.advertise.is_empty() {
-            // A socket of IPv4 answers at no address of IPv6; one of `[::]` does at both.
+            // An IPv4 socket does not accept IPv6 traffic. A socket on `[::]` accepts both families.
             let answers = |ip: &&IpAddr| listen.is_ipv6() || ip.is_ipv4();
             let any = self.advertise.iter().any(|ip| answers(&ip));
             let all = self.advertise.iter().filter(|ip| !any || answers(ip));
@@ -260,8 +264,8 @@ impl Config {
         vec![SocketAddr::new(ip, listen.port())]
     }
 
-    /// The machine's addresses as its Node object tells them: those that members know, and those that were set; where none were, one more
-    /// of a family that pods have besides, if it has one.
+    /// Returns the addresses for the Node object: `known` plus the `advertise` setting. If `advertise` is empty, adds
+    /// the default route's address for each pod IP family that is still missing.
     pub fn node_addresses(&self, mut known: Vec<IpAddr>, pod_ranges: &[IpNet]) -> Vec<IpAddr> {
         let set: Vec<IpAddr> = self.advertise.iter().filter(|ip| !known.contains(ip)).copied().collect();
         known.extend(set);
@@ -273,22 +277,25 @@ impl Config {
         known
     }
 
-    /// What must hold besides where a cluster is founded: pods ask for the API at an address of the first range's family.
+    /// Validates the settings that matter at bootstrap: pods reach the API through an address in the family of the
+    /// first Service range.
     ///
     /// # Errors
-    /// A setting that cannot work.
+    /// Fails if the API has no address of that family.
     pub fn check_founding(&self) -> Result<(), ConfigError> {
         let first = self.service_ranges.first().map(|range| range.addr().is_ipv4());
         if self.api_addresses().iter().any(|address| first.is_none_or(|four| address.is_ipv4() == four)) {
             return Ok(());
         }
-        let remedy = "begin with a range of the family that the API answers at, or give it an address of this one by advertise and apiListen";
+        let remedy = "list first a range of the IP family that the API listens on, or give the API an address of this \
+         family with advertise and apiListen";
         Err(ConfigError { field: "serviceRanges", value: format!("{:?}", self.service_ranges), remedy })
     }
 }
 
-/// The address packets to the outside carry; `None` on a machine without a default route of this family. Sends nothing: connecting
-/// a UDP socket only looks up the route. 192.0.2.1 and 2001:db8::1 are documentation's (RFC 5737, RFC 3849).
+/// Returns the source address of the default route of one IP family, if there is such a route. Sends nothing, because
+/// connecting a UDP socket only looks up the route. 192.0.2.1 and 2001:db8::1 are documentation addresses (RFC 5737,
+/// RFC 3849).
 fn default_route_address(four: bool) -> Option<IpAddr> {
     let (own, outside): (IpAddr, IpAddr) = match four {
         true => (Ipv4Addr::UNSPECIFIED.into(), Ipv4Addr::new(192, 0, 2, 1).into()),
@@ -310,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn names_the_setting_that_cannot_work() {
+    fn names_invalid_setting() {
         check(|_| {}, None);
         check(|config| config.name = "Node_1".into(), Some("name"));
         check(|config| config.max_voters = 4, Some("maxVoters"));
@@ -328,17 +335,17 @@ mod tests {
         let advertise = vec!["10.0.0.1".parse().unwrap(), "fd00::1".parse().unwrap()];
         let config = Config { advertise, listen: "[::]:7443".parse().unwrap(), ..Config::default() };
         assert_eq!(config.addresses(), ["10.0.0.1:7443".parse().unwrap(), "[fd00::1]:7443".parse().unwrap()]);
-        assert_eq!(config.api_addresses(), ["10.0.0.1:6443".parse().unwrap()], "it listens at addresses of IPv4");
+        assert_eq!(config.api_addresses(), ["10.0.0.1:6443".parse().unwrap()], "the API listens on IPv4 only");
         let known = vec!["10.0.0.1".parse().unwrap()];
         let pods = ["10.42.0.0/16".parse().unwrap(), "fd00:42::/48".parse().unwrap()];
         assert_eq!(config.node_addresses(known.clone(), &pods[..1]), config.advertise);
         assert_eq!(Config::default().node_addresses(known.clone(), &pods[..1]), known);
         let only = Config { advertise: config.advertise[..1].to_vec(), ..Config::default() };
-        assert_eq!(only.node_addresses(known.clone(), &pods), known, "who sets addresses has no others");
+        assert_eq!(only.node_addresses(known.clone(), &pods), known, "no address is added if advertise is set");
     }
 
     #[test]
-    fn the_api_has_to_answer_in_the_first_family_of_services() {
+    fn api_must_listen_on_primary_service_family() {
         let of = |ranges: [&str; 2], api_listen: &str| Config {
             service_ranges: ranges.map(|range| range.parse().unwrap()).to_vec(),
             advertise: vec!["10.0.0.1".parse().unwrap(), "fd00::1".parse().unwrap()],

@@ -1,4 +1,4 @@
-//! What the actors of one node share. Main type: [`Context`].
+//! State shared by the actors of one node.
 
 pub mod counts;
 pub mod events;
@@ -30,61 +30,61 @@ use imbl::OrdMap;
 use kubelet_agent::pulled::Pulled;
 use net_pod::dataplane::wire::ObjectRef;
 
-/// Wishes, each with the revision at which its Secret was last written, if it is there.
+/// Requested certificates by Secret, each with the Secret's last modified revision if it exists.
 pub(crate) type Wanted = BTreeMap<routing::Name, (routing::acme::Wish, Option<store::Revision>)>;
 
-/// What this node and its pods used.
+/// The metric history of this node and its pods.
 pub(crate) type Figures = Arc<parking_lot::Mutex<history::Store>>;
 
-/// Objects for the data plane, JSON each. Two states of it are compared where they differ only.
+/// Objects for the data plane, each as JSON. Diffing two versions skips the structure that they share.
 pub type Published = OrdMap<ObjectRef, Arc<[u8]>>;
 
-/// What the actors of one node share: the node's faces to disk, network and agreement.
+/// State shared by the actors of one node, including its handles to disk, network and Raft.
 pub struct Context {
     /// Settings.
     pub config: Config,
     /// The data directory.
     pub home: Home,
-    /// Who this node is.
+    /// This node's ID and key.
     pub identity: Arc<Identity>,
     /// This node's name.
     pub name: String,
-    /// Who the members are.
+    /// The cluster's members.
     pub peers: Arc<PeerTable>,
     /// The control endpoint.
     pub endpoint: Endpoint,
-    /// The agreement.
+    /// The Raft node.
     pub raft: Arc<consensus::Node>,
-    /// The key that seals the cluster's secrets; voters have it.
+    /// The key that encrypts the cluster's secrets. Only voters have it.
     pub cluster_key: watch::Sender<Option<SealKey>>,
-    /// Which members are silent.
+    /// Reachability of the other members.
     pub liveness: Liveness,
-    /// What has happened since this process started.
+    /// Counters for metrics.
     pub counts: Counts,
-    /// This node was asked to leave: that it is removed is no news.
+    /// Set if this node was told to leave, so that its removal is expected.
     pub leaving: AtomicBool,
     /// The API server, while this node runs one.
     pub api: watch::Sender<Option<Serving>>,
-    /// Members and cluster as last heard, by this node's own state or a voter's answer; kept over restarts.
+    /// The latest membership feed, from the local state or from a voter. Persisted across restarts.
     pub feed: watch::Sender<Option<Arc<Feed>>>,
-    /// Which members' pods this node reaches, as its data plane sees it; those it does not know of yet are left out.
-    /// `None` while no data plane tells.
+    /// Whether the data plane reaches each member's pods. Members that it does not know yet are omitted. `None` while
+    /// no data plane reports.
     pub paths: watch::Sender<Option<BTreeMap<NodeId, bool>>>,
-    /// Told whenever a data plane runs.
+    /// Notified whenever a data plane is running.
     pub(crate) dataplane: tokio::sync::Notify,
-    /// What proxies have to know; `None` until it was read or heard.
+    /// The routing configuration for ingress proxies, or `None` until it has been loaded or received.
     pub routes: watch::Sender<Option<Arc<Published>>>,
-    /// What a voter makes of Gateways and their routes.
+    /// A voter's evaluation of Gateways and their routes.
     pub judge: watch::Sender<Judge>,
-    /// Certificates that are to be had from an authority, as a voter reads it.
+    /// The requested ACME certificates, as computed by a voter.
     pub(crate) wanted: watch::Sender<Arc<Wanted>>,
-    /// Who runs this node's containers; none where it runs no pods. It need not answer yet.
+    /// The container runtime, or `None` if this node runs no pods. It may not be reachable yet.
     pub runtime: Option<Arc<dyn ContainerRuntime>>,
-    /// How this node's images came.
+    /// Records of how this node's images were pulled.
     pub pulled: Arc<Pulled>,
-    /// What this node and its pods used; none where it runs no pods.
+    /// Metric history of this node and its pods. Unset if it runs no pods.
     pub(crate) figures: OnceLock<Figures>,
-    /// Logs, commands and ports of this node's pods.
+    /// Logs, exec and port forwarding for this node's pods.
     pub streams: Arc<local::Local>,
 }
 
@@ -97,14 +97,14 @@ impl std::fmt::Debug for Context {
 /// A running API server.
 #[derive(Clone, Debug)]
 pub struct Serving {
-    /// Takes connections.
+    /// The server that handles connections.
     pub server: apiserver::ApiServer,
     stop: CancellationToken,
     attending: Arc<tokio::sync::Mutex<tokio::task::JoinSet<()>>>,
 }
 
 impl Serving {
-    /// Starts what a server does beside taking connections.
+    /// Starts the server's background tasks.
     pub fn start(server: apiserver::ApiServer) -> Self {
         let stop = CancellationToken::new();
         let mut attending = tokio::task::JoinSet::new();
@@ -113,58 +113,59 @@ impl Serving {
         Self { server, stop, attending: Arc::new(attending.into()) }
     }
 
-    /// Whether it takes no new connections.
+    /// Returns whether the server is shutting down and accepts no new connections.
     pub fn is_ending(&self) -> bool {
         self.stop.is_cancelled()
     }
 
-    /// Takes no new request and lets those under way finish.
+    /// Stops accepting requests and waits for those in flight.
     pub async fn drain(&self) {
         self.stop.cancel();
         while self.attending.lock().await.join_next().await.is_some() {}
     }
 }
 
-/// A proposal that changed nothing.
+/// A proposal that the store rejected.
 #[derive(Debug, thiserror::Error)]
-#[error("not written: {0:?}")]
+#[error("write rejected: {0:?}")]
 pub struct NotWritten(store::Refusal);
 
 impl Context {
-    /// This node's id.
+    /// Returns this node's ID.
     pub fn id(&self) -> NodeId {
         self.identity.id()
     }
 
-    /// This node's applied state, however old.
+    /// Returns this node's applied state, which may be stale.
     ///
     /// # Errors
-    /// Where the agreement has ended.
+    /// Fails if Raft has stopped.
     pub async fn view(&self) -> Result<View, supervisor::Error> {
         Ok(self.raft.read(Freshness::Any).await?)
     }
 
-    /// What a state says of members and cluster; `None` before the cluster is founded in it.
+    /// Returns the membership feed of a view, or `None` if the view predates the cluster's bootstrap.
     pub fn feed_of(&self, view: &View) -> Option<Feed> {
         let known = self.feed.borrow().clone();
         known.map_or_else(|| Feed::of(view), |known| known.then(view))
     }
 
-    /// The members in a state, by id.
+    /// Returns the members in a view, sorted by ID.
     pub(crate) fn members(&self, view: &View) -> Vec<Arc<membership::Member>> {
         self.feed_of(view).map(|feed| feed.members).unwrap_or_default()
     }
 
-    /// How long who looks at all members rests after it has: where hundreds join at once, that takes the same share of time whatever their number.
+    /// Returns how long to pause after scanning all members. It grows with the cluster, so scans take a constant share
+    /// of time even if hundreds of nodes join at once.
     pub(crate) fn look_pause(&self) -> Duration {
         const PER_MEMBER: Duration = Duration::from_micros(200);
         PER_MEMBER * u32::try_from(self.peers.load().count()).unwrap_or(u32::MAX)
     }
 
-    /// The newest state; this node's own where no quorum answers it, which answers voters only.
+    /// Returns a linearizable view on a voter with quorum, and the local view otherwise.
     ///
     /// # Errors
-    /// Where the agreement has ended.
+    /// Fails if Raft has stopped.
     pub async fn newest_view(&self) -> Result<View, supervisor::Error> {
         let own = self.view().await?;
         if member::member(&own, self.id()).is_none_or(|member| member.role != Role::Voter) {
@@ -173,25 +174,25 @@ impl Context {
         Ok(self.raft.read(Freshness::Linearizable).await.unwrap_or(own))
     }
 
-    /// The term in which this node leads and has seen all that earlier leaders acknowledged.
+    /// Returns the current term if this node is the leader and has applied everything that earlier leaders committed.
     pub fn leading(&self) -> Option<u64> {
         let leadership = *self.raft.leadership().borrow();
         let leads = leadership.leader == Some(self.id()) && leadership.own_first_entry_applied;
         leads.then_some(leadership.term)
     }
 
-    /// Proposes a transaction and waits until it is applied here.
+    /// Proposes a transaction and waits until it is applied locally.
     ///
     /// # Errors
-    /// [`NotWritten`] where a guard did not hold, [`store::WriteError`] where there is no quorum.
+    /// Returns [`WriteRejected`] if a precondition failed, or [`store::WriteError`] if there is no quorum.
     pub async fn write(&self, guards: Vec<Guard>, ops: Vec<Op>) -> Result<(), supervisor::Error> {
         self.propose(Command { request: request_id(), guards, ops }).await
     }
 
-    /// As [`Context::write`], for a command made elsewhere.
+    /// Like [`Context::write`], for an existing command.
     ///
     /// # Errors
-    /// As [`Context::write`].
+    /// See [`Context::write`].
     pub async fn propose(&self, command: Command) -> Result<(), supervisor::Error> {
         match self.raft.propose(command).await? {
             Outcome::Applied { .. } => Ok(()),
@@ -200,12 +201,12 @@ impl Context {
     }
 }
 
-/// A fresh request id.
+/// Returns a new random request ID.
 pub fn request_id() -> RequestId {
     RequestId(rand::random())
 }
 
-/// Unix seconds, for what people and other machines compare with their clocks. Agreement never uses it.
+/// Returns the wall-clock time in Unix seconds. Consensus never depends on it.
 pub fn unix_now() -> i64 {
     clock::unix_seconds()
 }

@@ -1,8 +1,9 @@
-//! Runs the controllers on the leader. Decided by the crate `controllers`; here are their queues and their hands.
+//! Runs the controllers on the leader. The `controllers` crate computes plans; this module provides their work queues
+//! and executes the plans.
 //!
-//! Every node has a host per controller, which drops its keys while the node does not lead. A [`Feed`] fills the queues
-//! for as long as it does: with the keys of what changes, and behind them every key there is. So becoming leader and starting
-//! are one path, and a deposed leader's last writes are refused by the term they carry.
+//! Every node hosts each controller, and drops its keys while the node is not the leader. On the leader a [`Feed`]
+//! enqueues the keys of changed objects, and all other keys at a lower priority. Becoming the leader and starting are
+//! therefore the same code path. A deposed leader's writes are rejected because they carry its term.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,13 +30,14 @@ pub use feed::{Feed, feed_rules};
 use run::Runner;
 use snapshot::Decoded;
 
-/// How long one key may take: a plan is bounded, and each of its writes waits for one commit.
+/// Deadline for reconciling one key. A plan is bounded, and each of its writes waits for one commit.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Room for decoded objects: a Deployment of some thousand pods, which several controllers look at whenever one of them changes.
+/// Capacity of the decoded object cache. It fits a Deployment of a few thousand pods, which several controllers read
+/// whenever one pod changes.
 const DECODED_BYTES: usize = 16 << 20;
 
-/// The controllers' queues.
+/// The controllers' work queues.
 #[derive(Clone, Debug)]
 pub struct Queues {
     rows: Vec<(&'static Controller, Handle<Key>)>,
@@ -43,7 +45,7 @@ pub struct Queues {
 }
 
 impl Queues {
-    /// Starts the controllers' hosts.
+    /// Starts an actor for each controller.
     pub fn start(system: &ActorSystem, context: &Arc<Context>) -> Self {
         let objects = Arc::new(Decoded::new(DECODED_BYTES));
         let host = |controller: &'static Controller| {
@@ -55,14 +57,14 @@ impl Queues {
         Self { rows: CONTROLLERS.iter().map(host).collect(), objects }
     }
 
-    /// Wakes one key of a controller.
+    /// Enqueues one key for a controller.
     pub(crate) fn refresh(&self, controller: &str, key: Key) {
         if let Some((_, handle)) = self.rows.iter().find(|(row, _)| row.name == controller) {
             handle.refresh(key);
         }
     }
 
-    /// The hosts.
+    /// Returns the handles of the controllers' actors.
     pub fn hosts(&self) -> impl Iterator<Item = &Handle<Key>> {
         self.rows.iter().map(|(_, handle)| handle)
     }

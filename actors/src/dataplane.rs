@@ -1,9 +1,9 @@
-//! A node's second process, and the control process's side of it.
+//! The data plane, which is a node's second process, and the control process's side of it.
 //!
-//! The data plane keeps packets going: pods' tunnels to other nodes, Services, the cluster's DNS, requests from outside, and those of the
-//! API while the control process is away. It is fed by the control process
-//! over a socket, remembers what it was told, and works on alone while there is none: [`process`]. The control
-//! process starts it where none runs ([`launch`]) and feeds it ([`feeder`]).
+//! The data plane handles the pod overlay, Services, cluster DNS and ingress, and relays API connections while the
+//! control process is down. It receives its state from the control process over a socket, persists it, and keeps
+//! working without a control process; see [`process`]. The control process starts it if needed ([`launch`]) and sends
+//! it updates ([`feeder`]).
 
 mod actors;
 mod api_keeper;
@@ -26,9 +26,11 @@ pub use feeder::Feeder;
 pub use process::Process;
 pub use settings::Settings;
 
-/// Which code the data plane is: changes with its sources, and only with them. A data plane of another build is replaced.
+/// Returns the data plane's build ID, which changes only when its sources change. A running data plane with another ID
+/// is replaced.
 ///
-/// Read from the program's own bytes at run time, never folded into a comparison: a copy with other bytes is another build.
+/// The ID is read from the executable at run time and never constant-folded, so a copy with a patched ID counts as
+/// another build.
 #[must_use]
 pub fn build() -> &'static str {
     std::hint::black_box(concat!(env!("CARGO_PKG_VERSION"), "-", env!("DATAPLANE_BUILD")))

@@ -1,5 +1,5 @@
-//! Answers names at the cluster's DNS addresses, which every node has on `lo`. Answers are [`dns::Zone`]'s; run here.
-//! Main type: [`Dns`]. What is not the cluster's is asked of the servers that this machine uses (resolv.conf(5)).
+//! Serves cluster DNS on the DNS addresses that every node has on `lo`. `dns::Zone` computes the responses. Other names
+//! are forwarded to the host's name servers (resolv.conf(5)).
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -16,24 +16,24 @@ use tracing::{info, warn};
 use crate::proxy::knowledge::{Follower, Knowledge};
 use supervisor::{Error, Next, Rules, Work};
 
-/// Looked at although nothing was heard: somebody may have taken the addresses from `lo`, or named other servers.
+/// Resync interval. Another process may have removed the addresses from `lo` or changed the name servers.
 const PERIOD: Duration = Duration::from_secs(30);
 
-/// Port of DNS.
+/// The standard DNS port.
 const PORT: u16 = 53;
 
-/// Where names are answered if another server has the usual port of every address; packets are led there.
+/// Fallback port if another server has bound port 53 on all addresses. Packets are redirected to it.
 const OTHER_PORT: u16 = 10_053;
 
-/// Where this machine's own resolver is told of its servers.
+/// The host's resolver configuration.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
-/// How the host treats [`Dns`].
+/// Supervision settings for [`Dns`].
 pub(crate) fn rules() -> Rules<()> {
     Rules { name: "dns", deadline: Duration::from_secs(30), resync: Some((PERIOD, vec![()])) }
 }
 
-/// See the file's head.
+/// The actor that runs the cluster DNS server.
 pub(crate) struct Dns {
     knowledge: Arc<Knowledge>,
     serving: Mutex<Option<Serving>>,
@@ -50,9 +50,9 @@ impl Dns {
         Self { knowledge, serving: Mutex::default() }
     }
 
-    /// Answers, as long as names are known; what changed is taken in.
+    /// Starts the server once the state is synced, and applies changes to the zone.
     pub(crate) async fn keep(&self) -> Result<Next, Error> {
-        // Before all names are known, an answer could be that there is no such name; silence is asked again.
+        // Before the state is synced, the server could wrongly return NXDOMAIN. Clients retry if there is no response.
         let Some(node) = self.knowledge.node().filter(|_| *self.knowledge.synced.borrow()) else {
             return Ok(Next::Done);
         };
@@ -84,7 +84,8 @@ impl Dns {
         let server = match Server::start_on(config(PORT), zone.clone()).await {
             Err(error) if error.is_taken() => {
                 info!(
-                    "port {PORT} is taken on all addresses of this machine: names are answered by way of port {OTHER_PORT}"
+                    "port {PORT} is in use on all addresses of this machine; serving cluster DNS through port \
+                     {OTHER_PORT}"
                 );
                 let server = Server::start_on(config(OTHER_PORT), zone).await?;
                 self.knowledge.dns_port.send_replace(Some(OTHER_PORT));
@@ -99,7 +100,7 @@ impl Dns {
         Ok(())
     }
 
-    /// Gives the zone what changed since the last time.
+    /// Applies pending changes to the zone.
     fn tell(&self, zone: &SharedZone) {
         for (object, json) in self.knowledge.take_changed(Follower::Dns) {
             let kind = match object.kind {
@@ -114,17 +115,17 @@ impl Dns {
                     name: &object.name,
                     object: value.as_ref(),
                 }),
-                Err(error) => warn!(%error, object = object.name, "names left as they were"),
+                Err(error) => warn!(%error, object = object.name, "failed to parse an object; keeping its DNS records unchanged"),
             }
         }
     }
 
-    /// Takes the addresses away.
+    /// Removes the DNS addresses from `lo`.
     pub(crate) async fn remove(node: &NodeFacts) {
         let addresses = node.dns.clone();
         let removed = tokio::task::spawn_blocking(move || ways::answer_no_more_at(&addresses)).await;
         if let Err(error) = removed.map_err(std::io::Error::other).flatten() {
-            warn!(%error, "the addresses of DNS were not removed");
+            warn!(%error, "failed to remove the DNS addresses");
         }
     }
 }
@@ -132,7 +133,7 @@ impl Dns {
 async fn upstream(own: &[IpAddr]) -> Upstream {
     match tokio::fs::read_to_string(RESOLV_CONF).await {
         Ok(text) => Upstream::from_resolv_conf(&text, own),
-        // A machine without one asks nobody either.
+        // Without the file, the host has no upstream servers either.
         Err(_) => Upstream::default(),
     }
 }

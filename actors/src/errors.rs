@@ -1,6 +1,6 @@
 //! Formats errors for logs and status reports.
 
-/// An error and what caused it.
+/// Formats an error with its chain of causes.
 pub(crate) fn words(error: &(dyn std::error::Error + 'static)) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")

@@ -1,7 +1,15 @@
-//! The data directory of a node: what it must know before it can ask anybody. Main type: [`Home`].
+//! A node's data directory: everything it needs before it can reach the cluster.
 //!
-//! `identity/` (who), `member.json` (of which cluster, last known members), `cluster.key` (voters only), `disk.key`
-//! (seals log and snapshots), `feed.json` (what was last heard of members and cluster), `raft/` (log and snapshots), `standings` (how far other nodes' disks have come), `mesh.sock` (the local commands). All 0600 in a 0700 folder.
+//! - `identity/`: the node's ID and key
+//! - `member.json`: its cluster and the last known members
+//! - `cluster.key`: on voters only
+//! - `disk.key`: encrypts the Raft log and snapshots
+//! - `feed.json`: the last membership feed
+//! - `raft/`: the Raft log and snapshots
+//! - `standings`: other nodes' durable log positions
+//! - `mesh.sock`: the socket for local commands
+//!
+//! The directory has mode 0700 and its files 0600.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -15,97 +23,97 @@ use wal::KeyId;
 pub mod note;
 mod standings;
 
-/// Largest file of ours that is read whole, in bytes: thousands of members fit.
+/// Maximum size of a file that is read into memory, in bytes. Enough for thousands of members.
 const FILE_LIMIT: u64 = 16 << 20;
 
-/// Name of what makes a data directory that of a member.
+/// The file that marks a data directory as a member's.
 pub const MEMBERSHIP: &str = "member.json";
 
-/// Name of the key that seals the cluster's secrets; only voters have it.
+/// File of the key that encrypts the cluster's secrets. Only voters have it.
 pub const CLUSTER_KEY: &str = "cluster.key";
 
-/// Name of the key that seals this node's log and snapshots.
+/// File of the key that encrypts this node's Raft log and snapshots.
 pub const DISK_KEY: &str = "disk.key";
 
-/// Name of what was last heard of members and cluster.
+/// File of the last membership feed.
 pub const FEED: &str = "feed.json";
 
-/// Where in the data directory a restore is put together. A node does not start beside it.
+/// Staging directory of a restore. The node does not start while it exists.
 pub const UNFINISHED: &str = "restoring";
 
-/// Where log and snapshots lie.
+/// Directory of the Raft log and snapshots.
 pub(crate) const LOG: &str = "raft";
 
-/// Number of the key that seals log and snapshots; a later one gets the next.
+/// ID of the key that encrypts the log and snapshots. A future key gets the next ID.
 pub(crate) const DISK_KEY_ID: KeyId = KeyId(1);
 
-/// A key is 32 bytes.
+/// A 256-bit key.
 pub type KeyBytes = [u8; 32];
 
-/// What the node knows of its cluster while it can ask nobody.
+/// What the node persists about its cluster, so that it can start without reaching it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Membership {
-    /// Format of this file.
+    /// Format version of this file.
     pub version: u32,
-    /// Id of the cluster.
+    /// The cluster ID.
     pub cluster: String,
-    /// The cluster's incarnation when last seen.
+    /// The last known incarnation of the cluster.
     pub incarnation: u64,
     /// This node's name.
     pub name: String,
     /// This node's certificate, DER.
     pub certificate: Vec<u8>,
-    /// The node authority's certificate, DER.
+    /// The node CA's certificate, DER.
     pub authority: Vec<u8>,
-    /// Members when last seen.
+    /// The last known members.
     pub members: Vec<Peer>,
-    /// Former members when last seen.
+    /// The last known former members.
     pub removed: Vec<Removed>,
 }
 
-/// Format of `member.json`.
+/// Current format version of `member.json`.
 pub const MEMBERSHIP_VERSION: u32 = 1;
 
-/// What every format of `member.json` has.
+/// The fields common to all versions of `member.json`.
 #[derive(Deserialize)]
 struct Format {
     version: u32,
 }
 
-/// Why the data directory cannot be used.
+/// An error while using the data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum HomeError {
-    /// The file system said no.
+    /// A file system operation failed.
     #[error("{path}: {source}")]
     Io {
-        /// Which file or directory.
+        /// The affected file or directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// It does not hold what it should.
+    /// A file is corrupted.
     #[error(
         "{path} is damaged ({reason}); restore it from a copy, or delete member.json in the data directory and run `mesh join \
          --replace`, which keeps the volumes"
     )]
     Damaged {
-        /// Which file.
+        /// The affected file.
         path: PathBuf,
         /// What is wrong.
         reason: String,
     },
-    /// A later release has written it.
+    /// A file was written by a newer release.
     #[error(
-        "{path} has format {version} and this release knows up to {ours}: install the release of mesh that ran here last, or a \
-         later one; all is as it was"
+        "{path} has format {version} and this release supports up to {ours}: install the release of mesh that \
+         ran here last, or a later one; nothing was changed"
     )]
     Newer {
-        /// Which file.
+        /// The affected file.
         path: PathBuf,
-        /// Its format.
+        /// Its format version.
         version: u32,
-        /// The newest this binary knows.
+        /// The highest version that this binary supports.
         ours: u32,
     },
 }
@@ -115,30 +123,30 @@ pub enum HomeError {
 pub struct Home(PathBuf);
 
 impl Home {
-    /// Makes the directory where it is missing.
+    /// Opens the directory, creating it if needed.
     ///
     /// # Errors
-    /// [`HomeError::Io`].
+    /// Fails if it cannot be created.
     pub fn open(path: &Path) -> Result<Self, HomeError> {
         let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
         made.map_err(|source| HomeError::Io { path: path.into(), source })?;
         Ok(Self(path.into()))
     }
 
-    /// A path within it.
+    /// Returns the path of an entry in the directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.0.join(name)
     }
 
-    /// Of which cluster this node is a member, if it is.
+    /// Reads `member.json`, or returns `None` if this node is not a member.
     ///
     /// # Errors
-    /// [`HomeError`].
+    /// Fails if the file is unreadable, corrupted or too new.
     pub fn membership(&self) -> Result<Option<Membership>, HomeError> {
         let path = self.path(MEMBERSHIP);
         let Some(bytes) = self.read(MEMBERSHIP)? else { return Ok(None) };
         let damaged = |error: serde_json::Error| HomeError::Damaged { path: path.clone(), reason: error.to_string() };
-        // First of all: a later format may have other fields.
+        // Check the version first, because a later format may have other fields.
         let Format { version } = serde_json::from_slice(&bytes).map_err(damaged)?;
         if version > MEMBERSHIP_VERSION {
             return Err(HomeError::Newer { path, version, ours: MEMBERSHIP_VERSION });
@@ -146,19 +154,19 @@ impl Home {
         serde_json::from_slice(&bytes).map(Some).map_err(damaged)
     }
 
-    /// Remembers it, durably and all or nothing.
+    /// Writes `member.json` atomically and durably.
     ///
     /// # Errors
-    /// [`HomeError::Io`].
+    /// Fails on an I/O error.
     pub fn save_membership(&self, membership: &Membership) -> Result<(), HomeError> {
-        let bytes = serde_json::to_vec_pretty(membership).expect("a membership is plain data");
+        let bytes = serde_json::to_vec_pretty(membership).expect("a membership always serializes");
         self.write(MEMBERSHIP, &bytes)
     }
 
-    /// Reads a key, if it is there.
+    /// Reads a key file if it exists.
     ///
     /// # Errors
-    /// [`HomeError`].
+    /// Fails if the file is unreadable or has the wrong length.
     pub fn key(&self, name: &str) -> Result<Option<KeyBytes>, HomeError> {
         let Some(bytes) = self.read(name)? else { return Ok(None) };
         let reason = format!("{} bytes instead of 32", bytes.len());
@@ -166,23 +174,23 @@ impl Home {
         bytes.try_into().map(Some).map_err(damaged)
     }
 
-    /// Writes a key, durably and all or nothing.
+    /// Writes a key file atomically and durably.
     ///
     /// # Errors
-    /// [`HomeError::Io`].
+    /// Fails on an I/O error.
     pub fn save_key(&self, name: &str, key: &KeyBytes) -> Result<(), HomeError> {
         self.write(name, key)
     }
 
-    /// Forgets everything but the folder itself, also what is known of it outside: this node has left.
+    /// Deletes the directory's contents and the node marker outside it, after the node has left.
     ///
     /// # Errors
-    /// [`HomeError::Io`].
+    /// Fails on an I/O error.
     pub fn clear(&self) -> Result<(), HomeError> {
         let io = |path: &Path, source| HomeError::Io { path: path.into(), source };
         for entry in std::fs::read_dir(&self.0).map_err(|source| io(&self.0, source))? {
             let path = entry.map_err(|source| io(&self.0, source))?.path();
-            // The log may lie on a disk of its own. Where other links lead is not ours.
+            // The log may be on another disk. Do not follow any other symlink.
             if path.is_symlink()
                 && path.file_stem().is_some_and(|name| name == LOG)
                 && let Ok(target) = std::fs::canonicalize(&path)
@@ -199,7 +207,7 @@ impl Home {
         Ok(())
     }
 
-    /// Reads a file, if it is there.
+    /// Reads a file if it exists.
     pub(crate) fn read(&self, name: &str) -> Result<Option<Vec<u8>>, HomeError> {
         let path = self.path(name);
         let mut bytes = Vec::new();
@@ -210,7 +218,7 @@ impl Home {
         }
     }
 
-    /// Writes beside, syncs, renames, syncs the folder.
+    /// Writes a file atomically: writes a temporary file, syncs it, renames it and syncs the directory.
     pub(crate) fn write(&self, name: &str, bytes: &[u8]) -> Result<(), HomeError> {
         let (path, beside) = (self.path(name), self.path(&format!("{name}.new")));
         let write = || {
@@ -229,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keeps_what_it_was_given_and_names_what_is_damaged() {
+    fn round_trips_and_reports_corrupted_files() {
         let dir = tempfile::tempdir().unwrap();
         let home = Home::open(&dir.path().join("data")).unwrap();
         assert!(home.membership().unwrap().is_none() && home.key("disk.key").unwrap().is_none());

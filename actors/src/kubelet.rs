@@ -1,4 +1,5 @@
-//! Gives this node's kubelet what it needs of the node. Main functions: [`start`]; [`check`] comes before anything is changed.
+//! Connects the kubelet to the rest of the node. [`check`] runs before anything is changed, and [`start`] starts the
+//! kubelet.
 
 pub mod images;
 pub(crate) mod node_port;
@@ -9,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kubelet_agent::node_object::{Cloud, Registration};
-/// Where logind is told how long it may be kept waiting.
+/// Path of the logind override that sets the maximum shutdown delay.
 pub use kubelet_agent::shutdown::OVERRIDE as LOGIND;
 use kubelet_agent::{Membership, Running, Setup};
 use net_cluster::NodeId;
@@ -29,21 +30,21 @@ use crate::kubelet::images::PeerImages;
 use crate::membership::api_access::{self, Monitored};
 use crate::monitoring::records;
 
-/// How long containerd may take to answer at the start.
+/// Timeout for containerd to respond at startup.
 const RUNTIME_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Whether this machine can run pods: asked before anything is changed on it.
+/// Checks that this machine can run pods, before anything on it is changed.
 ///
 /// # Errors
-/// What is missing, and the remedy.
+/// Says what is missing and how to fix it.
 pub async fn check(config: &Config) -> Result<(), StartError> {
     if !config.pods || config.machine.is_some() {
         return Ok(());
     }
     if !nix::unistd::geteuid().is_root() {
-        return Err(StartError::Runtime("it is not root".to_owned()));
+        return Err(StartError::Runtime("it is not running as root".to_owned()));
     }
-    // A member that is restarted serves the API and waits for containerd; one that is new must be told.
+    // A restarted member serves the API while it waits for containerd. A new node fails instead, to tell the operator.
     if config.data_dir.join("member.json").exists() {
         return Ok(());
     }
@@ -53,20 +54,20 @@ pub async fn check(config: &Config) -> Result<(), StartError> {
     let refuse = |why: String| StartError::Containerd { socket: config.containerd.socket.clone(), why };
     match asked {
         Ok(Ok(version)) => {
-            info!(runtime = version.name, version = version.version, "containers can be run");
+            info!(runtime = version.name, version = version.version, "the container runtime is available");
             Ok(())
         }
         Ok(Err(error)) => Err(refuse(cause(&error))),
-        Err(_) => Err(refuse(format!("no answer within {RUNTIME_PATIENCE:?}"))),
+        Err(_) => Err(refuse(format!("no response within {RUNTIME_PATIENCE:?}"))),
     }
 }
 
-/// What is at the bottom of an error.
+/// Returns the root cause of an error.
 fn cause(error: &dyn std::error::Error) -> String {
     error.source().map_or_else(|| error.to_string(), cause)
 }
 
-/// The API as this node, whether it serves it or asks a voter.
+/// Returns an API client with this node's identity, which uses the local API server or a voter's.
 pub fn api(context: &Arc<Context>) -> Api {
     let (serving, peers) = (context.clone(), context.clone());
     let local = move || serving.api.borrow().as_ref().map(|serving| serving.server.client());
@@ -80,7 +81,7 @@ pub fn api(context: &Arc<Context>) -> Api {
     Api::new(Arc::new(Monitored { context: context.clone(), backend }))
 }
 
-/// Starts the kubelet of a node that runs pods; its parts end with `tasks` and the system.
+/// Starts the kubelet if this node runs pods. It runs until `tasks` and the actor system stop.
 pub fn start(system: &ActorSystem, context: &Arc<Context>, tasks: &mut JoinSet<()>) -> Option<Running> {
     let runtime = context.runtime.clone()?;
     let listener = node_port::bind(context.config.kubelet_listen);
@@ -97,7 +98,7 @@ pub fn start(system: &ActorSystem, context: &Arc<Context>, tasks: &mut JoinSet<(
         static_pods: absolute(&context.config.static_pods),
         device_plugins: absolute(&context.config.device_plugins),
         port: listener.as_ref().and_then(|listener| Some(listener.local_addr().ok()?.port())),
-        // Made at boot, before any of this.
+        // The key was created earlier during startup.
         disk_key: context.home.key(DISK_KEY).ok().flatten().unwrap_or_default(),
         api: api(context),
         runtime,
@@ -122,7 +123,7 @@ async fn tell_membership(context: Arc<Context>, told: watch::Sender<Option<Arc<M
         let known = feed.borrow_and_update().clone();
         if let Some(known) = known.as_deref().and_then(|feed| membership(&context, feed)) {
             told.send_if_modified(|told| {
-                // How many nodes there are is looked up when it is needed.
+                // A change of the node count alone does not notify; it is read on demand.
                 let changed =
                     told.as_deref().is_none_or(|told| *told != Membership { nodes: told.nodes, ..known.clone() });
                 *told = Some(Arc::new(known));
@@ -135,11 +136,12 @@ async fn tell_membership(context: Arc<Context>, told: watch::Sender<Option<Arc<M
     }
 }
 
-/// What the newest feed says to the kubelet of this node.
+/// Extracts this node's kubelet settings from the membership feed.
 fn membership(context: &Context, feed: &Feed) -> Option<Membership> {
     let member = feed.member(context.id())?;
     let cluster = feed.cluster.as_ref()?;
-    // Not the recorded ones: a pod that starts before the record is updated would keep the old `status.hostIP`.
+    // Use the current addresses, not the recorded ones. Otherwise a pod that starts before the record is updated would
+    // keep the old `status.hostIP`.
     let known =
         crate::membership::addresses::current(context, feed)?.control.iter().map(|address| address.ip()).collect();
     let registration = Registration {

@@ -1,4 +1,4 @@
-//! One node from start to stop: founds, joins or resumes, then starts the actors. Main type: [`Node`].
+//! The lifecycle of one node: bootstraps, joins or resumes, and then starts the actors.
 
 mod actors;
 pub mod rpc;
@@ -34,13 +34,14 @@ use supervisor::{Handle, Observation};
 
 pub use crate::boot::{Entrance, Origin, StartError};
 
-/// Between two rounds of gossip, which were most of what an idle node computed at three a second. That somebody is dead is known sooner.
+/// Interval between gossip rounds. At three rounds per second, gossip dominated an idle node's CPU time. Failures are
+/// detected faster by other means.
 const GOSSIP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Wait before a watch that ended is opened anew.
+/// Delay before reopening a watch that ended.
 const REWATCH_PAUSE: Duration = Duration::from_secs(1);
 
-/// A running node. Dropping it ends its tasks; [`Node::stop`] does so in order.
+/// A running node. Dropping it aborts its tasks; [`Node::stop`] shuts it down gracefully.
 pub struct Node {
     context: Arc<Context>,
     gossip: Gossip,
@@ -59,10 +60,10 @@ impl std::fmt::Debug for Node {
 }
 
 impl Node {
-    /// Starts a node. Binds both ports before it changes anything.
+    /// Starts a node. Binds both ports before changing anything.
     ///
     /// # Errors
-    /// [`StartError`] tells its user what to do.
+    /// Returns a [`StartError`] that tells the operator what to do.
     pub async fn start(system: &ActorSystem, config: Config, entrance: Entrance) -> Result<Self, StartError> {
         config.check()?;
         kubelet::check(&config).await?;
@@ -136,22 +137,22 @@ impl Node {
         self.port.serve(&self.context, pipe);
     }
 
-    /// What the node's parts share.
+    /// Returns the node's shared state.
     pub fn context(&self) -> &Arc<Context> {
         &self.context
     }
 
-    /// How it came to be part of the cluster.
+    /// Returns how the node became a member.
     pub fn origin(&self) -> &Origin {
         &self.origin
     }
 
-    /// Who is heard of.
+    /// Subscribes to the set of reachable members.
     pub fn live(&self) -> watch::Receiver<std::collections::BTreeSet<net_cluster::NodeId>> {
         self.context.liveness.live()
     }
 
-    /// The actors' states.
+    /// Returns the status of every actor.
     pub async fn observe(&self) -> Vec<Observation> {
         let actors = futures::future::join_all(self.actors.iter().map(Handle::observe));
         let controllers = futures::future::join_all(self.controllers.hosts().map(Handle::observe));
@@ -159,15 +160,15 @@ impl Node {
         actors.into_iter().chain(controllers).flatten().collect()
     }
 
-    /// Returns only once the agreement has ended on this node although nobody stopped it.
+    /// Waits until Raft stops unexpectedly on this node.
     pub async fn broken(&self) -> consensus::Broken {
         self.context.raft.broken().await
     }
 
-    /// Asks this node's pods to go, once: see [`drain::pass`], which is to be repeated until none is left.
+    /// Runs one [`drain::pass`]. Repeat it until no pods are left.
     ///
     /// # Errors
-    /// [`drain::DrainError`].
+    /// See [`drain::DrainError`].
     pub async fn drain(&self, options: drain::Options) -> Result<drain::Pass, drain::DrainError> {
         match &self.kubelet {
             Some(kubelet) => drain::pass(&kubelet.context.api, &self.context.name, options).await,
@@ -175,22 +176,22 @@ impl Node {
         }
     }
 
-    /// Ends whatever pods still run here: this machine is no node of the cluster any more.
+    /// Stops all pods that still run here, after this machine has left the cluster.
     pub async fn end_pods(&self) {
         let Some(kubelet) = &self.kubelet else { return };
         match kubelet_agent::end::all(&kubelet.context).await {
-            0 => info!("no pod runs here any more"),
-            left => warn!(left, "pods did not end; a reboot ends them"),
+            0 => info!("all pods on this node have stopped"),
+            left => warn!(left, "some pods did not stop; reboot the machine to stop them"),
         }
     }
 
-    /// Clients of the API are to be refused once this node has stopped: nobody comes back for them.
+    /// Releases the API port, so that connections are refused after this node stops.
     pub async fn close_port(&self) {
         self.port.give_up().await;
     }
 
-    /// Stops: the data plane takes new clients, another voter leadership, and requests under way are answered while all else still works.
-    /// Then the rest ends in reverse, and peers are told goodbye.
+    /// Shuts down gracefully. First the data plane takes over new clients, another voter takes over leadership, and
+    /// in-flight requests finish. Then the remaining parts stop in reverse order, and peer connections are closed.
     pub async fn stop(&self) {
         self.port.leave().await;
         self.context.raft.hand_over().await;
@@ -219,7 +220,8 @@ fn start_gossip(context: &Context) -> Result<Gossip, StartError> {
     let known = context.home.membership()?.ok_or(StartError::Unfounded)?;
     let config = GossipConfig {
         id: context.id(),
-        // Not the incarnation: who outlives a recovery goes on hearing the others, and all connections are between members.
+        // The incarnation is left out, so members that survive a recovery keep gossiping with the others. All
+        // connections are between members anyway.
         cluster: format!("{}.0", known.cluster),
         generation: u64::try_from(clock::unix_millis()).unwrap_or_default(),
         interval: GOSSIP_INTERVAL,
@@ -228,7 +230,7 @@ fn start_gossip(context: &Context) -> Result<Gossip, StartError> {
     Ok(Gossip::start(config, Arc::new(context.endpoint.clone()), context.peers.clone()))
 }
 
-/// Wakes the actors whenever what a channel holds has changed.
+/// Wakes the actors whenever the channel's value changes.
 async fn refresh_on<T: Send + Sync + 'static>(mut changes: watch::Receiver<T>, actors: Vec<Handle<()>>) {
     while changes.changed().await.is_ok() {
         changes.mark_unchanged();
@@ -236,7 +238,7 @@ async fn refresh_on<T: Send + Sync + 'static>(mut changes: watch::Receiver<T>, a
     }
 }
 
-/// Wakes the actors whenever a part of this node's state has changed.
+/// Wakes the actors whenever the state in `scope` changes.
 async fn refresh_on_state(context: Arc<Context>, scope: Scope, actors: Vec<Handle<()>>) {
     let mut leadership = context.raft.leadership();
     loop {
@@ -248,14 +250,15 @@ async fn refresh_on_state(context: Arc<Context>, scope: Scope, actors: Vec<Handl
         if let Some(mut news) = news {
             actors.iter().for_each(|actor| actor.refresh(()));
             while let Some(Ok(_)) = news.next().await {
-                // A watch that has ended says so again.
+                // Drain the pending batches. A watch that has ended reports that again on the next poll.
                 while let Some(Some(Ok(_))) = news.next().now_or_never() {}
                 actors.iter().for_each(|actor| actor.refresh(()));
                 tokio::time::sleep(context.look_pause()).await;
             }
         }
         tokio::time::sleep(REWATCH_PAUSE).await;
-        // The state of a node without a leader stays as it is, and its watches end every few seconds: on most nodes, for ever.
+        // Without a leader the state cannot change and watches end every few seconds. On most nodes that is permanent,
+        // so wait for a leader.
         if leadership.wait_for(|now| now.leader.is_some()).await.is_err() {
             return;
         }

@@ -1,8 +1,10 @@
-//! Gives pods their nodes, on the leader. Decided by the crate `scheduler`; here are its queue and its client.
+//! Runs the scheduler on the leader. The `scheduler` crate makes the decisions; this module provides its queue and API
+//! client.
 //!
-//! While the node leads, one task follows pods, nodes, namespaces and storage in this node's state (`follow`), keeps the
-//! snapshot, the queue (`pending`) and those that wait for volumes (`reserved`), and binds through the API as `system:kube-scheduler` (`hands`). A new leader
-//! starts from all there is; a deposed one's last writes are refused by the term they carry.
+//! One task watches pods, nodes, namespaces and storage in the local state (`follow`). It maintains the snapshot, the
+//! queue (`pending`) and the pods that wait for volumes (`reserved`), and binds pods through the API as
+//! `system:kube-scheduler` (`client`). A new leader starts from a full list. A deposed leader's writes are rejected
+//! because they carry its term.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,21 +29,21 @@ mod storage;
 use client::SchedulerClient;
 use round::Round;
 
-/// How often it is looked whether all is as it should be, although nobody asked.
+/// Interval for checking that the scheduling task is running.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// Wait before a round that broke off starts anew.
+/// Delay before restarting a failed scheduling loop.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// How the host treats a [`Scheduler`].
+/// Returns the supervision settings for [`Scheduler`].
 pub fn rules() -> Rules<()> {
     Rules { name: "scheduler", deadline: Duration::from_secs(10), resync: Some((PERIOD, vec![()])) }
 }
 
-/// See the file's head.
+/// The actor that runs the scheduling loop while this node is the leader.
 pub struct Scheduler {
     context: Arc<Context>,
-    /// The term that is scheduled for, and the task that does.
+    /// The current Raft term and its scheduling task.
     running: Mutex<Option<(u64, JoinSet<()>)>>,
 }
 
@@ -52,7 +54,7 @@ impl std::fmt::Debug for Scheduler {
 }
 
 impl Scheduler {
-    /// Schedules while the node of this context leads.
+    /// Creates the actor.
     pub fn new(context: Arc<Context>) -> Self {
         Self { context, running: Mutex::default() }
     }
@@ -65,7 +67,7 @@ impl Scheduler {
         };
         let runs = running.as_mut().is_some_and(|(of, task)| *of == term && task.try_join_next().is_none());
         if !runs {
-            info!(term, "pods are scheduled here");
+            info!(term, "starting the scheduler on this node");
             let mut task = JoinSet::new();
             task.spawn_on(schedule(self.context.clone(), term), &crate::context::threads::bulk());
             *running = Some((term, task));
@@ -82,7 +84,7 @@ impl Work for Scheduler {
     }
 }
 
-/// Rounds without end: each starts from all there is.
+/// Runs the scheduling loop, restarting it from a full list after each failure.
 async fn schedule(context: Arc<Context>, term: u64) {
     let mut told = String::new();
     let client = SchedulerClient::new(context, term);
@@ -90,7 +92,7 @@ async fn schedule(context: Arc<Context>, term: u64) {
         let Err(error) = Round::run(client.clone()).await;
         if told != error.to_string() {
             told = error.to_string();
-            debug!(%error, "scheduling broke off, next try in {PAUSE:?}");
+            debug!(%error, "scheduling failed; retrying in {PAUSE:?}");
         }
         tokio::time::sleep(PAUSE).await;
     }

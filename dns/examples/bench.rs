@@ -1,5 +1,7 @@
-//! Questions a second that a server answers from its zone, and what one costs. Prints one line per case.
-//! `cargo run --release -p dns --example bench`. Leaves out: the network; both ends are in this process.
+//! Measures queries per second and CPU time per query for the cluster zone. Prints one line per case. Client and server
+//! share a process, so network cost is excluded.
+//!
+//! Run with `cargo run --release -p dns --example bench`.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -10,13 +12,13 @@ use hickory_proto::rr::{Name, RecordType};
 use serde_json::json;
 use tokio::net::UdpSocket;
 
-/// Services in the zone, as in a first release's cluster.
+/// Services in the zone, the cluster size targeted by the first release.
 const SERVICES: usize = 5000;
 
-/// Clients at once, each with one question under way.
+/// Concurrent clients, each with one query in flight.
 const CLIENTS: usize = 32;
 
-/// Questions of each client.
+/// Queries per client.
 const QUESTIONS: usize = 5000;
 
 /// This thread's CPU time.
@@ -36,7 +38,7 @@ async fn start() -> Server {
         let name = format!("s{n}");
         server.zone().apply(Change { kind: Object::Service, namespace: "a", name: &name, object: Some(&service) });
     }
-    println!("apply: {:?} each of {SERVICES} Services", (cpu() - begun) / SERVICES as u32);
+    println!("apply: {:?} per Service, {SERVICES} Services", (cpu() - begun) / SERVICES as u32);
     server
 }
 
@@ -68,7 +70,7 @@ fn main() {
                 tokio::time::sleep(Duration::from_millis(200)).await;
                 let asked = server.metrics().requests.get();
                 if asked > seen && asked % (CLIENTS * QUESTIONS) as u64 == 0 {
-                    println!("  server: {:?} CPU a question", (cpu() - before) / (asked - seen) as u32);
+                    println!("  server: {:?} CPU per query", (cpu() - before) / (asked - seen) as u32);
                     (before, seen) = (cpu(), asked);
                 }
             }
@@ -82,7 +84,7 @@ fn main() {
             futures::future::join_all((0..CLIENTS).map(|_| client(address, host))).await;
         });
         let rate = (CLIENTS * QUESTIONS) as f64 / begun.elapsed().as_secs_f64();
-        println!("{host} {rate:.0} questions/s");
+        println!("{host} {rate:.0} queries/s");
         std::thread::sleep(Duration::from_millis(500));
     }
 }

@@ -1,8 +1,9 @@
-//! Names of Services and pods: which there are ([`zone`]), and a server that answers for them and forwards the rest
-//! ([`server`]). Spec: <https://github.com/kubernetes/dns/blob/master/docs/specification.md>.
+//! Cluster DNS: the records of Services and pods ([`zone`]), and a server that answers for them and forwards other
+//! queries ([`server`]). See <https://github.com/kubernetes/dns/blob/master/docs/specification.md>.
 //!
-//! Who runs it gives a [`Server`] the addresses to listen at and feeds its [`SharedZone`] with changed objects. Only the
-//! wire format comes from elsewhere (`hickory-proto`): a server on every node has to bound its memory and connections.
+//! The caller starts a [`Server`] with its listen addresses and feeds object changes to its [`SharedZone`]. Only the
+//! wire format comes from a library (`hickory-proto`), because a server that runs on every node must bound its own
+//! memory and connections.
 
 pub mod metrics;
 pub mod server;

@@ -1,36 +1,36 @@
-//! What the server counts. Main type: [`Metrics`].
+//! The DNS server's metrics.
 
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
 
-/// Counters of one server; clones share them.
+/// The counters of one server. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Metrics {
-    /// Questions taken in.
+    /// Queries received.
     pub requests: Counter,
-    /// Questions answered from the zone.
+    /// Queries answered from the cluster zone.
     pub local: Counter,
-    /// Questions answered from the cache.
+    /// Queries answered from the cache.
     pub cached: Counter,
-    /// Questions sent to an upstream server.
+    /// Queries forwarded to an upstream server.
     pub forwarded: Counter,
-    /// Questions that no upstream server answered.
+    /// Queries that no upstream server answered.
     pub failed: Counter,
-    /// Packets that were no questions, and questions for which there was no room.
+    /// Packets that were not queries, and queries dropped because of overload.
     pub dropped: Counter,
-    /// Connections over TCP taken in.
+    /// TCP connections accepted.
     pub connections: Counter,
 }
 
 impl Metrics {
-    /// Puts them onto a registry; names begin with `mesh_dns_`.
+    /// Registers the counters with the prefix `mesh_dns_`.
     pub fn register(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("mesh_dns");
-        registry.register("requests", "Questions taken in", self.requests.clone());
-        registry.register("local", "Questions answered from the zone", self.local.clone());
-        registry.register("cached", "Questions answered from the cache", self.cached.clone());
-        registry.register("forwarded", "Questions sent upstream", self.forwarded.clone());
-        registry.register("failed", "Questions that nobody upstream answered", self.failed.clone());
-        registry.register("dropped", "Packets and questions dropped", self.dropped.clone());
-        registry.register("connections", "Connections taken in", self.connections.clone());
+        registry.register("requests", "Queries received", self.requests.clone());
+        registry.register("local", "Queries answered from the cluster zone", self.local.clone());
+        registry.register("cached", "Queries answered from the cache", self.cached.clone());
+        registry.register("forwarded", "Queries forwarded upstream", self.forwarded.clone());
+        registry.register("failed", "Queries that no upstream server answered", self.failed.clone());
+        registry.register("dropped", "Packets and queries dropped", self.dropped.clone());
+        registry.register("connections", "TCP connections accepted", self.connections.clone());
     }
 }

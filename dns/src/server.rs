@@ -1,8 +1,7 @@
-//! Answers questions over UDP and TCP. Main type: [`Server`]. Spec: RFC 1035, RFC 2308 (negative answers), RFC 6891 (EDNS),
-//! RFC 7766 (TCP).
+//! The DNS server, over UDP and TCP. See RFC 1035, RFC 2308 (negative answers), RFC 6891 (EDNS) and RFC 7766 (TCP).
 //!
-//! Questions for the zone are answered where they are read; others become a task of bounded number each. Leaves out: zone
-//! transfers, updates, DNSSEC for the zone (upstream's signatures are passed on).
+//! Queries for the cluster zone are answered inline. Other queries are forwarded by a bounded number of tasks. Zone
+//! transfers, updates and DNSSEC for the cluster zone are not supported. Upstream signatures are passed through.
 
 use std::io;
 use std::net::SocketAddr;
@@ -30,36 +29,36 @@ mod upstream;
 use forward::Forwarder;
 pub use upstream::Upstream;
 
-/// Questions that are being forwarded at once, of all clients; one more is told that the server failed.
+/// Maximum concurrent forwarded queries across all clients. Further queries get SERVFAIL.
 const FORWARDS: usize = 1024;
 
-/// What a server is to do.
+/// Configuration of a [`Server`].
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
-    /// Addresses to answer at, over UDP and TCP alike. They have to be the machine's own already.
+    /// Addresses to listen on, for both UDP and TCP. They must already be assigned to this machine.
     pub listen: Vec<SocketAddr>,
-    /// Domain of the cluster, such as `cluster.local`.
+    /// The cluster domain, such as `cluster.local`.
     pub domain: String,
-    /// Who answers everything else.
+    /// The servers for all other names.
     pub upstream: Upstream,
 }
 
-/// A server that cannot start.
+/// An error from starting a server.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// An address cannot be listened at.
-    #[error("cannot listen at {address}")]
+    /// An address cannot be bound.
+    #[error("cannot listen on {address}")]
     Bind {
-        /// Which.
+        /// The address.
         address: SocketAddr,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
 }
 
 impl StartError {
-    /// Whether somebody else listens there.
+    /// Returns whether the address is already in use.
     #[must_use]
     pub fn is_taken(&self) -> bool {
         let Self::Bind { source, .. } = self;
@@ -67,34 +66,34 @@ impl StartError {
     }
 }
 
-/// A zone that a server answers from while it changes. Clones share it.
+/// A zone that can be updated while a server uses it. Clones share it.
 #[derive(Clone, Debug)]
 pub struct SharedZone(Arc<RwLock<Zone>>);
 
 impl SharedZone {
-    /// Shares a zone.
+    /// Wraps a zone.
     #[must_use]
     pub fn new(zone: Zone) -> Self {
         Self(Arc::new(RwLock::new(zone)))
     }
 
-    /// Takes in a changed object; the next question sees it.
+    /// Applies an object change, which the next query sees.
     pub fn apply(&self, change: Change<'_>) {
         self.0.write().apply(change);
     }
 
-    /// Replaces everything.
+    /// Replaces the whole zone.
     pub fn replace(&self, zone: Zone) {
         *self.0.write() = zone;
     }
 
-    /// Looks at the zone.
+    /// Runs `f` with read access to the zone.
     pub fn with<T>(&self, look: impl FnOnce(&Zone) -> T) -> T {
         look(&self.0.read())
     }
 }
 
-/// A running server; ends when dropped.
+/// A running server. Stops when dropped.
 #[derive(Debug)]
 pub struct Server {
     shared: Arc<Shared>,
@@ -102,7 +101,7 @@ pub struct Server {
     tasks: JoinSet<()>,
 }
 
-/// What the tasks of a server share.
+/// The state that a server's tasks share.
 #[derive(Debug)]
 struct Shared {
     zone: SharedZone,
@@ -112,19 +111,20 @@ struct Shared {
 }
 
 impl Server {
-    /// Binds all addresses and answers, from an empty zone. Another process of the same user may answer at the same addresses.
+    /// Binds all addresses and starts serving an empty zone. Another process of the same user may serve the same
+    /// addresses.
     ///
     /// # Errors
-    /// [`StartError`].
+    /// See [`StartError`].
     pub async fn start(config: ServerConfig) -> Result<Self, StartError> {
         let zone = SharedZone::new(Zone::new(&config.domain));
         Self::start_on(config, zone).await
     }
 
-    /// As [`Self::start`], with a zone that is there already; its domain counts.
+    /// Like [`Self::start`], with an existing zone. The zone's domain overrides the configured one.
     ///
     /// # Errors
-    /// [`StartError`].
+    /// See [`StartError`].
     pub async fn start_on(config: ServerConfig, zone: SharedZone) -> Result<Self, StartError> {
         let mut sockets = Vec::new();
         for address in &config.listen {
@@ -144,37 +144,37 @@ impl Server {
         });
         let mut tasks = JoinSet::new();
         for (own, udp, listener) in sockets {
-            info!(listen = %own, "names are answered");
+            info!(listen = %own, "serving DNS");
             tasks.spawn(udp::serve(shared.clone(), Arc::new(udp)));
             tasks.spawn(tcp::serve(shared.clone(), listener));
         }
         Ok(Self { shared, addresses, tasks })
     }
 
-    /// The zone it answers from.
+    /// Returns the zone.
     #[must_use]
     pub fn zone(&self) -> SharedZone {
         self.shared.zone.clone()
     }
 
-    /// Where it listens.
+    /// Returns the listen addresses.
     #[must_use]
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
-    /// What it counted.
+    /// Returns the server's counters.
     #[must_use]
     pub fn metrics(&self) -> Metrics {
         self.shared.metrics.clone()
     }
 
-    /// Ends it; its addresses are free afterwards.
+    /// Stops the server and releases its addresses.
     pub async fn stop(mut self) {
         self.tasks.shutdown().await;
     }
 
-    /// From now on, others answer what the zone does not.
+    /// Replaces the upstream servers.
     pub fn set_upstream(&self, upstream: &Upstream) {
         self.shared.forwarder.set_upstream(upstream.without(&self.addresses));
     }

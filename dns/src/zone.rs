@@ -1,8 +1,9 @@
-//! Which names there are and what they lead to: built from Services and EndpointSlices, one changed object at a time.
-//! Main type: [`Zone`]. Spec: <https://github.com/kubernetes/dns/blob/master/docs/specification.md>, version 1.1.0.
+//! The cluster's DNS records, built incrementally from Services and EndpointSlices. Follows version 1.1.0 of
+//! <https://github.com/kubernetes/dns/blob/master/docs/specification.md>.
 //!
-//! Pure; knows nothing of the wire. A change costs what the changed object has, a question what its answer has.
-//! Leaves out: names outside of the cluster's domain and of its addresses, which the server forwards.
+//! The zone does no I/O and is independent of the wire format. An update costs time proportional to the changed object,
+//! and a query proportional to its answer. Names outside the cluster domain and its addresses are left to the server to
+//! forward.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -17,23 +18,23 @@ mod tests;
 pub use answer::{Answer, Data, Kind, Record};
 use read::{Service, Slice};
 
-/// Lifetime of every record of ours, in seconds: CoreDNS' default.
+/// The TTL of all cluster records in seconds. Matches the CoreDNS default.
 pub const TTL: u32 = 5;
 
-/// An object that changed.
+/// A change to an object.
 #[derive(Clone, Copy, Debug)]
 pub struct Change<'a> {
-    /// What it is.
+    /// The object's kind.
     pub kind: Object,
     /// Its namespace.
     pub namespace: &'a str,
     /// Its name.
     pub name: &'a str,
-    /// As it is now; `None` where it is gone.
+    /// The new object, or `None` if it was deleted.
     pub object: Option<&'a Value>,
 }
 
-/// Kinds that names are made of.
+/// The kinds that records are built from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Object {
     /// `v1` Service.
@@ -42,22 +43,22 @@ pub enum Object {
     EndpointSlice,
 }
 
-/// All names of a cluster.
+/// All DNS names of a cluster.
 #[derive(Clone, Debug)]
 pub struct Zone {
-    /// Labels of the cluster's domain, in lower case, from the left.
+    /// The labels of the cluster domain, in lower case, from left to right.
     domain: Vec<String>,
     /// By namespace and name.
     services: HashMap<String, HashMap<String, Entry>>,
-    /// Which Service a slice belongs to, by its namespace and name.
+    /// Maps a slice's namespace and name to its Service.
     owners: HashMap<(String, String), String>,
-    /// Names of addresses, for questions the other way round.
+    /// The names of each address, for reverse lookups.
     reverse: HashMap<IpAddr, BTreeSet<String>>,
-    /// Rises with every change.
+    /// Incremented with every change.
     serial: u32,
 }
 
-/// A Service and its slices; either may come first.
+/// A Service and its slices. Either may arrive first.
 #[derive(Clone, Debug, Default)]
 struct Entry {
     service: Option<Service>,
@@ -65,7 +66,7 @@ struct Entry {
 }
 
 impl Zone {
-    /// A zone without Services.
+    /// Creates a zone without Services.
     #[must_use]
     pub fn new(domain: &str) -> Self {
         let labels = domain.trim_matches('.').split('.').map(str::to_ascii_lowercase);
@@ -78,19 +79,19 @@ impl Zone {
         }
     }
 
-    /// Its domain, without a dot at the end.
+    /// Returns the cluster domain, without a trailing dot.
     #[must_use]
     pub fn domain(&self) -> String {
         self.domain.join(".")
     }
 
-    /// How many Services are known.
+    /// Returns the number of Services.
     #[must_use]
     pub fn services(&self) -> usize {
         self.services.values().map(HashMap::len).sum()
     }
 
-    /// Takes in one object. Doing it again changes nothing but the serial number.
+    /// Applies a change. It is idempotent except for the serial number.
     pub fn apply(&mut self, change: Change<'_>) {
         self.serial = self.serial.wrapping_add(1);
         match change.kind {
@@ -102,7 +103,7 @@ impl Zone {
         }
     }
 
-    /// A slice may also have changed its Service.
+    /// Also handles a slice that moves to another Service.
     fn apply_slice(&mut self, change: Change<'_>) {
         let key = (change.namespace.to_owned(), change.name.to_owned());
         let owner = change.object.and_then(read::service_of);
@@ -116,7 +117,7 @@ impl Zone {
         }
     }
 
-    /// Changes an entry, and the names of its addresses with it; an empty one goes.
+    /// Modifies an entry and updates its reverse records. Removes the entry if it is empty.
     fn edit(&mut self, namespace: &str, name: &str, change: impl FnOnce(&mut Entry)) {
         let of_namespace = self.services.entry(namespace.to_owned()).or_default();
         let entry = of_namespace.entry(name.to_owned()).or_default();
@@ -144,7 +145,7 @@ impl Zone {
 }
 
 impl Entry {
-    /// Addresses and the names they have, below `svc.<domain>`.
+    /// Returns the entry's addresses and their names, relative to `svc.<domain>`.
     fn pointers(&self, namespace: &str, name: &str) -> BTreeSet<(IpAddr, String)> {
         let Some(service) = &self.service else { return BTreeSet::new() };
         let own = service.addresses.iter().map(|ip| (*ip, format!("{name}.{namespace}")));
@@ -157,12 +158,12 @@ impl Entry {
     }
 }
 
-/// An address with dashes, as names of pods and of endpoints without a hostname have it.
+/// Formats an address with dashes, as in the names of pods and of endpoints without a hostname.
 fn dashed(ip: IpAddr) -> String {
     ip.to_string().replace(['.', ':'], "-")
 }
 
-/// The reverse of [`dashed`], also in the long form of IPv6.
+/// The inverse of [`dashed`]. Also accepts the long form of IPv6.
 fn undashed(label: &str) -> Option<IpAddr> {
     let four = label.replace('-', ".").parse::<Ipv4Addr>().map(IpAddr::V4);
     four.or_else(|_| label.replace('-', ":").parse::<Ipv6Addr>().map(IpAddr::V6)).ok()

@@ -1,4 +1,4 @@
-//! Links `src/entropy.c` into the binary `sim`, and into nothing else: see that file.
+//! Links `src/entropy.c` into the `sim` binary only. See that file for the reason.
 
 fn main() {
     let objects = cc::Build::new().file("src/entropy.c").compile_intermediates();

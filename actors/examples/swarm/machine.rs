@@ -1,5 +1,5 @@
-//! What a node of the swarm has in place of a machine: containers that are only remembered, addresses without a network, and a data
-//! plane that takes note of nothing. Main functions: [`twin`], [`data_plane`].
+//! The simulated machine of a swarm node: in-memory containers, pod addresses without a network, and a data plane that
+//! ignores its input.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -17,10 +17,10 @@ use parking_lot::Mutex;
 use runtime::{ImageConfig, MemoryRuntime};
 use tokio::sync::watch;
 
-/// The image that pods of the swarm name. Its program runs until it is asked to end.
+/// The image for swarm pods. Its process runs until it is stopped.
 const IMAGE: &str = "swarm:1";
 
-/// Stands for the machine of one node.
+/// Creates the simulated machine of one node.
 pub(crate) fn twin(number: usize) -> Machine {
     let runtime = MemoryRuntime::default();
     runtime.add_image(IMAGE, ImageConfig { command: vec!["run".into()], ..ImageConfig::default() });
@@ -28,7 +28,7 @@ pub(crate) fn twin(number: usize) -> Machine {
     Machine { runtime: Arc::new(runtime), network: Arc::new(network) }
 }
 
-/// Gives pods addresses that no other pod of the swarm has.
+/// Assigns pod addresses that are unique across the swarm.
 struct Addresses {
     node: u32,
     changed: watch::Sender<u64>,
@@ -66,7 +66,7 @@ impl Network for Addresses {
     }
 }
 
-/// Answers at a node's socket as its data plane, for as long as the process runs.
+/// Serves a node's data plane socket for the lifetime of the process.
 pub(crate) fn data_plane(state_dir: &Path) -> Result<()> {
     let listener = DataplaneListener::open(state_dir)?;
     tokio::spawn(async move {
@@ -78,7 +78,7 @@ pub(crate) fn data_plane(state_dir: &Path) -> Result<()> {
 }
 
 async fn listen(server: Server) {
-    // The reports' side is kept: its end would end the connection.
+    // Keep the sending half, because dropping it would close the connection.
     let Ok((mut orders, _reports)) = server.greet(build()).await else { return };
     while let Ok(Some(_)) = orders.next().await {}
 }

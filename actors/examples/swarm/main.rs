@@ -1,10 +1,16 @@
-//! Many workers in one process, each a whole node: identity, endpoint, heartbeats, kubelet and feeds over loopback. Only containers,
-//! the pods' network and the data plane are twins ([`machine`]). They join real voters, whose costs are then looked at apart.
+//! Runs many complete worker nodes in one process, each with its own identity, endpoint, heartbeats, kubelet and feeds
+//! over loopback. Only containers, the pod network and the data plane are simulated ([`machine`]). The workers join
+//! real voters, whose resource usage can then be measured separately.
 //!
-//! `swarm ADDRESS TOKEN FOLDER FIRST`: a voter's address and token, as `mesh token create` prints them after `mesh up --no-pods`; where
-//! nodes keep their data, 8 MiB each; and the number of the first node, which gives its name and address, so that several processes can
-//! have a part each, and one can be killed. Each line of standard input is a number of nodes to grow to; the answer is a line of JSON
-//! once they are members. Ends with its input. Their pods name the image `swarm:1`. `cargo xtask bench --only fleet-` runs it.
+//! Usage: `swarm ADDRESS TOKEN FOLDER FIRST`
+//!
+//! - `ADDRESS`, `TOKEN`: as printed by `mesh token create` after `mesh up --no-pods`.
+//! - `FOLDER`: the directory for the nodes' data, 8 MiB each.
+//! - `FIRST`: the number of the first node, which determines its name and address. Several processes can each run a
+//!   range, so that one can be killed.
+//!
+//! Each line on stdin is a node count to grow to. Once those nodes have joined, a line of JSON is printed. The process
+//! exits at the end of its input. Pods must use the image `swarm:1`. `cargo xtask bench --only fleet-` runs it.
 
 mod machine;
 
@@ -22,13 +28,14 @@ use net_cluster::Token;
 use supervisor::ActorSystem;
 use tokio::runtime::Runtime;
 
-/// Nodes that join at once: as many machines as may be started together.
+/// Nodes that join concurrently, like machines that are started together.
 const AT_ONCE: usize = 200;
 
-/// A node that has not joined within its minute is started again, as its unit would be; each time is a line on standard error.
+/// Start attempts per node. A node that fails to join within a minute is restarted, as systemd would do, with a line on
+/// stderr.
 const STARTS: usize = 3;
 
-/// What is the same for all nodes.
+/// Settings shared by all nodes.
 struct Swarm {
     system: ActorSystem,
     address: SocketAddr,
@@ -44,9 +51,9 @@ fn main() -> Result<()> {
         .with_writer(std::io::stderr)
         .init();
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [address, token, folder, first] = &arguments[..] else { bail!("give ADDRESS TOKEN FOLDER FIRST") };
-    let first: usize = first.parse().context("FIRST is no number")?;
-    // A second provider could only be the same.
+    let [address, token, folder, first] = &arguments[..] else { bail!("usage: swarm ADDRESS TOKEN FOLDER FIRST") };
+    let first: usize = first.parse().context("FIRST is not a number")?;
+    // An already installed provider can only be the same one.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let runtime = Arc::new(Runtime::new()?);
     let swarm = Arc::new(Swarm {
@@ -57,7 +64,7 @@ fn main() -> Result<()> {
     });
     let mut nodes = Vec::new();
     for line in std::io::stdin().lock().lines() {
-        let wanted: usize = line?.trim().parse().context("give a number of nodes")?;
+        let wanted: usize = line?.trim().parse().context("expected a number of nodes")?;
         let began = Instant::now();
         while nodes.len() < wanted {
             let next = first + nodes.len()..first + wanted.min(nodes.len() + AT_ONCE);
@@ -69,7 +76,7 @@ fn main() -> Result<()> {
 }
 
 impl Swarm {
-    /// Has these join, all at once.
+    /// Joins the given nodes concurrently.
     async fn join(self: &Arc<Self>, numbers: std::ops::Range<usize>) -> Result<Vec<Node>> {
         let joining = numbers.map(|number| {
             let swarm = self.clone();
@@ -99,7 +106,7 @@ impl Swarm {
     }
 }
 
-/// Each node has an address of its own on loopback, and the usual ports.
+/// Gives each node its own loopback address and the default ports.
 fn config(folder: &Path, number: usize) -> Config {
     let [.., high, low] = (number as u32 + 1).to_be_bytes();
     let ip = Ipv4Addr::new(127, 66, high, low);
@@ -122,7 +129,7 @@ fn config(folder: &Path, number: usize) -> Config {
     }
 }
 
-/// What nodes took to join, and what they said since they started.
+/// Reports how long the nodes took to join and their traffic since they started.
 fn report(nodes: &[Node], began: Instant) -> serde_json::Value {
     let mut bytes: BTreeMap<String, u64> = BTreeMap::new();
     for (protocol, count) in nodes.iter().flat_map(|node| node.context().endpoint.traffic()) {
@@ -134,7 +141,7 @@ fn report(nodes: &[Node], began: Instant) -> serde_json::Value {
         "nodes": nodes.len(),
         "seconds": began.elapsed().as_secs_f64(),
         "bytes": bytes,
-        // Of the node that hears, or knows, of the fewest.
+        // The minimum over all nodes.
         "heard": heard.iter().min(),
         "known": known.iter().min(),
     })

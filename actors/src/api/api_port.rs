@@ -1,8 +1,9 @@
-//! The API's listening socket, which the node's two processes share: whoever can answer accepts. Main type: [`ApiPort`].
+//! The API listening socket, which the control process and the data plane share.
 //!
-//! This process accepts while its own API server answers. Else the data plane does, which relays clients to voters; so it goes on while this process
-//! is restarted, and no connection waits for longer than a look takes. Without a data plane clients of a node that does not vote are piped
-//! to a voter from here. TLS ends on the voter: a node that is none sees only encrypted bytes.
+//! The control process accepts connections while its own API server is ready. Otherwise the data plane accepts them and
+//! relays them to voters, so the port stays available while the control process restarts. Without a data plane, a
+//! non-voter relays its clients to a voter from here. TLS terminates on the voter, so a non-voter sees only encrypted
+//! bytes.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -26,40 +27,41 @@ use crate::boot::{StartError, listen};
 use crate::config::Config;
 use crate::context::Context;
 
-/// Pause after the system could not accept (out of descriptors, say).
+/// Delay after a failed `accept`, for example when out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Connections of clients to this node, local or piped on; as many as an API server takes.
+/// Maximum client connections, local or relayed. Equal to the API server's limit.
 const CONNECTIONS: usize = 8192;
 
-/// How long clients are kept from an API server that has just started, and does not see a quorum or its rules yet. Then it answers what it can.
+/// How long clients are held back from a new API server that has no quorum or has not loaded its rules yet. After that
+/// it serves what it can.
 const READY_LIMIT: Duration = Duration::from_secs(5);
 
-/// The data plane is looked for although nobody said that there is one.
+/// Interval for polling for a data plane that has not announced itself.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// How long a data plane's last words may take: they are there already.
+/// Timeout for reading the remaining messages of a disconnected data plane. They are already buffered.
 const REST_LIMIT: Duration = Duration::from_millis(100);
 
-/// Relayed connections that wait for the data plane that follows.
+/// Maximum relayed connections held for the next data plane.
 const HELD_LIMIT: usize = 4096;
 
-/// See the file's head.
+/// The control process's side of the shared API listening socket.
 pub(crate) struct ApiPort {
     socket: Mutex<Option<Arc<TcpListener>>>,
-    /// The data plane that keeps the socket.
+    /// Connection to the data plane that holds the socket.
     keeper: watch::Sender<Option<Arc<Handover>>>,
-    /// This node's API server answers.
+    /// Whether this node's API server is ready.
     ready: watch::Sender<bool>,
     tasks: Mutex<JoinSet<()>>,
 }
 
 impl ApiPort {
-    /// Binds the address of the settings, or has the socket back from the data plane that kept it.
+    /// Takes the socket back from the data plane that holds it, or binds the configured address.
     pub(crate) async fn open(config: &Config) -> Result<Self, StartError> {
         let found = match config.pods {
             true => Handover::connect(&config.state_dir).await.unwrap_or_else(|error| {
-                warn!(%error, "the data plane does not tell whether it keeps the API's socket");
+                warn!(%error, "failed to query the data plane for the API socket");
                 None
             }),
             false => None,
@@ -68,9 +70,9 @@ impl ApiPort {
         let socket = match (kept.and_then(|kept| reopen(kept, config.api_listen)), &keeper) {
             (Some(socket), _) => socket,
             (None, Some(keeper)) => {
-                // It may be the same port at another address.
+                // The old socket may use the same port on another address.
                 if let Err(error) = keeper.close().await {
-                    warn!(%error, "the data plane does not close the API's former socket");
+                    warn!(%error, "the data plane failed to close the previous API socket");
                 }
                 listen(config.api_listen).await?
             }
@@ -91,7 +93,7 @@ impl ApiPort {
         tasks.spawn(self.clone().accept(context.clone(), socket, pipe));
     }
 
-    /// Accepts no more: the data plane does from now on, if it keeps the socket.
+    /// Stops accepting connections. The data plane takes over if it holds the socket.
     pub(crate) async fn leave(&self) {
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.shutdown().await;
@@ -99,23 +101,23 @@ impl ApiPort {
         self.keeper.send_replace(None);
     }
 
-    /// Has the data plane keep the socket no longer: nobody comes back for it.
+    /// Tells the data plane to close the socket, because no control process will take it back.
     pub(crate) async fn give_up(&self) {
         let keeper = self.keeper.borrow().clone();
         if let Some(keeper) = keeper
             && let Err(error) = keeper.send(Note::Close, &[]).await
         {
-            debug!(%error, "the data plane is gone already");
+            debug!(%error, "the data plane has already exited");
         }
     }
 
-    /// Sees whether this node's API server answers.
+    /// Tracks whether this node's API server is ready.
     async fn look(self: Arc<Self>, context: Arc<Context>) {
         let mut api = context.api.subscribe();
         loop {
             let server = api.borrow_and_update().as_ref().map(|serving| serving.server.clone());
             if let Some(server) = &server {
-                let _ = timeout(READY_LIMIT, ApiServer::ready(server)).await; // then it answers what it can
+                let _ = timeout(READY_LIMIT, ApiServer::ready(server)).await; // After the timeout it serves what it can.
             }
             self.ready.send_replace(server.is_some());
             if api.changed().await.is_err() {
@@ -124,16 +126,17 @@ impl ApiPort {
         }
     }
 
-    /// Has whatever data plane there is keep the socket.
+    /// Shares the socket with the current data plane and with each successor.
     async fn share(self: Arc<Self>, context: Arc<Context>, socket: Arc<TcpListener>) {
-        // What one data plane relayed goes to the next one.
+        // Connections relayed by one data plane, to be passed to the next.
         let mut held = Vec::new();
         loop {
             let keeper = self.keeper.borrow().clone();
             if let Some(keeper) = keeper {
                 if let Err(error) = self.tell(&context, &keeper, &socket, &mut held).await {
-                    debug!(%error, "the data plane keeps the API's socket no longer");
-                    // What it handed on before it went is still to be read: dropped, those connections would be cut.
+                    debug!(%error, "the data plane no longer holds the API socket");
+                    // Read the connections that it handed over before it exited. Dropping them would disconnect their
+                    // clients.
                     while let Ok(Ok(Some((note, sockets)))) = timeout(REST_LIMIT, keeper.next()).await {
                         if note == Note::Relay && held.len() < HELD_LIMIT {
                             held.push(sockets);
@@ -146,12 +149,12 @@ impl ApiPort {
             match Handover::connect(&context.config.state_dir).await {
                 Ok(Some((keeper, _))) => drop(self.keeper.send_replace(Some(Arc::new(keeper)))),
                 Ok(None) => {}
-                Err(error) => debug!(%error, "the data plane does not keep the API's socket"),
+                Err(error) => debug!(%error, "failed to connect to the data plane to share the API socket"),
             }
         }
     }
 
-    /// Tells one data plane what it needs, for as long as it is there.
+    /// Sends voter addresses and readiness to one data plane until it disconnects.
     async fn tell(
         &self,
         context: &Context,
@@ -170,10 +173,10 @@ impl ApiPort {
                 keeper.send(Note::Voters(now.0.clone()), &[]).await?;
                 keeper.send(Note::Accepts(now.1), &[]).await?;
             }
-            // Once it knows what to do with it.
+            // Send the socket only after the data plane knows what to do with it.
             if told.replace(now).is_none() {
                 keeper.send(Note::Keep, &[socket]).await?;
-                // One that this data plane does not take goes to the next.
+                // A connection that this data plane does not take is held for the next one.
                 while let Some(sockets) = held.last() {
                     let sockets: Vec<_> = sockets.iter().map(|socket| socket as _).collect();
                     keeper.send(Note::Relay, &sockets).await?;
@@ -193,14 +196,14 @@ impl ApiPort {
         }
     }
 
-    /// Gives each client's connection to the API server here, or pipes it to a voter's.
+    /// Passes each client connection to the local API server, or relays it to a voter.
     async fn accept(self: Arc<Self>, context: Arc<Context>, socket: Arc<TcpListener>, pipe: Arc<PipeListener>) {
         let slots = Arc::new(Semaphore::new(CONNECTIONS));
         let (mut ready, mut keeper) = (self.ready.subscribe(), self.keeper.subscribe());
         loop {
             let Ok(slot) = slots.clone().acquire_owned().await else { return };
             let here = *ready.borrow_and_update();
-            // Without a data plane, and with no voter to pipe to, clients wait until this node answers itself.
+            // With no data plane and no voter to relay to, clients wait until the local server is ready.
             let here = here || (keeper.borrow_and_update().is_none() && !voters(&context, &BTreeSet::new()).is_empty());
             let accepted = tokio::select! {
                 accepted = socket.accept(), if here => accepted,
@@ -210,14 +213,14 @@ impl ApiPort {
             let (stream, client) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    warn!(%error, "client not accepted");
+                    warn!(%error, "failed to accept an API connection");
                     sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
             };
             let (server, pipe) = (context.api.borrow().clone(), pipe.clone());
             tokio::spawn(async move {
-                // Answers are small and waited for: never hold them back.
+                // Responses are small and latency-sensitive, so disable Nagle's algorithm.
                 let _ = stream.set_nodelay(true);
                 match server {
                     Some(running) => running.server.serve_stream(stream, Some(client)).await,
@@ -229,14 +232,14 @@ impl ApiPort {
     }
 }
 
-/// The socket that was kept, if it listens where it should.
+/// Returns the inherited socket if it listens on the configured address.
 fn reopen(kept: OwnedFd, wanted: SocketAddr) -> Option<TcpListener> {
     let socket = std::net::TcpListener::from(kept);
     let fits = socket.local_addr().is_ok_and(|address| address == wanted);
     fits.then(|| TcpListener::from_std(socket).ok()).flatten()
 }
 
-/// Where other voters serve the API; of those that live, if any does.
+/// Returns the API addresses of the other reachable voters, or of all other voters if none is reachable.
 fn voters(context: &Context, live: &BTreeSet<NodeId>) -> Vec<SocketAddr> {
     let (feed, peers) = (context.feed.borrow().clone(), context.peers.load());
     let voters = peers.voters().filter(|peer| peer.id != context.id());

@@ -1,7 +1,8 @@
-//! What a node does to itself because `mesh chaos` asks for it and nothing outside of it can. Main types: [`SlowDisk`], [`Hooks`].
+//! Faults that `mesh chaos` can only inject from inside a node: slow disk syncs and clock skew.
 //!
-//! Only a node that was started with `chaosHooks`, the path of a file that need not exist, looks at all; what it finds there
-//! counts from the next sync on, and for the clock within [`CLOCK_PERIOD`]. Leaves out all that can be done from outside: signals, packet filters, power cuts.
+//! They are enabled only if the node was started with `chaosHooks`, the path of a file that need not exist. Changes to
+//! that file apply from the next sync, and to the clock within [`CLOCK_PERIOD`]. Signals, packet filters and power loss
+//! are injected from outside.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,62 +12,62 @@ use serde::Deserialize;
 use tracing::warn;
 use wal::{Disk, DiskError, FileDisk, OpenFile};
 
-/// Longest delay of one sync: more would only look like a disk that is gone.
+/// Maximum delay of one sync. A longer one would look like a missing disk.
 const DELAY_LIMIT: Duration = Duration::from_secs(60);
 
-/// Largest file of hooks, in bytes; it has a few numbers.
+/// Maximum size of the hooks file, in bytes. It holds only a few numbers.
 const FILE_LIMIT: usize = 4 << 10;
 
-/// Between two looks at how far off the clock is to be: soon for who watches, and cheap.
+/// Interval for polling the requested clock offset.
 const CLOCK_PERIOD: Duration = Duration::from_secs(1);
 
-/// What is asked for.
+/// The requested faults.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Hooks {
-    /// How much longer each sync takes, in milliseconds.
+    /// Delay added to each sync, in milliseconds.
     disk_delay_millis: u64,
-    /// How far off the clock is.
+    /// The clock skew.
     clock: Option<ClockShift>,
 }
 
-/// A clock that is off.
+/// A clock offset.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct ClockShift {
-    /// Ahead of the machine's, in milliseconds; behind where negative.
+    /// Offset from the machine's clock in milliseconds. Negative means behind.
     ahead_millis: i64,
-    /// Since when, in Unix seconds: of a process that started later the clock is right.
+    /// When the offset was requested, in Unix seconds. It does not apply to processes started later.
     since: i64,
 }
 
 impl Hooks {
-    /// How far the clock of a process that started then is to be ahead, in milliseconds.
+    /// Returns the clock offset in milliseconds for a process that started at `started`.
     fn clock_ahead(&self, started: i64) -> i64 {
         self.clock.as_ref().filter(|shift| shift.since >= started).map_or(0, |shift| shift.ahead_millis)
     }
 }
 
-/// Keeps this process's clock as far off as the hooks say, until it is dropped.
+/// Applies the requested clock offset to this process until the future is dropped.
 pub(crate) async fn follow_clock(path: PathBuf) {
     let started = clock::unix_seconds();
     loop {
         clock::tick(CLOCK_PERIOD).await;
         let ahead = look(&path).clock_ahead(started);
         if ahead != clock::offset_millis() {
-            warn!(ahead_millis = ahead, "the clock is set, for a test");
+            warn!(ahead_millis = ahead, "chaos hook: shifting the clock");
             clock::set_offset_millis(ahead);
         }
     }
 }
 
-/// What the file asks for now; nothing where it is not there or unreadable.
+/// Reads the hooks file. A missing or unreadable file means no faults.
 fn look(path: &Path) -> Hooks {
     let text = std::fs::read(path).ok().filter(|text| text.len() <= FILE_LIMIT);
     text.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
 }
 
-/// A disk whose syncs take as much longer as the hooks say.
+/// A disk whose syncs are delayed as the hooks request.
 #[derive(Debug)]
 pub(crate) struct SlowDisk {
     disk: FileDisk,
@@ -74,7 +75,7 @@ pub(crate) struct SlowDisk {
 }
 
 impl SlowDisk {
-    /// This disk, under the hooks of this file.
+    /// Wraps `disk`, reading the delay from the file `hooks`.
     pub(crate) fn new(disk: FileDisk, hooks: PathBuf) -> Self {
         Self { disk, hooks }
     }
@@ -141,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hooks_count_while_their_file_is_there_and_nonsense_is_nothing() {
+    fn hooks_apply_only_while_file_is_valid() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("hooks.json");
         let delay = |text: Option<&str>| {
@@ -159,14 +160,14 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_is_off_for_processes_that_ran_before_it_was() {
+    fn clock_shift_applies_only_to_running_processes() {
         let ahead = |text: &str, started| serde_json::from_str::<Hooks>(text).unwrap().clock_ahead(started);
         let off = r#"{"clock":{"aheadMillis":-600000,"since":1000}}"#;
         assert_eq!([ahead(off, 999), ahead(off, 1000), ahead(off, 1001), ahead("{}", 0)], [-600_000, -600_000, 0, 0]);
     }
 
     #[test]
-    fn a_slow_disk_keeps_what_it_is_given() {
+    fn slow_disk_preserves_data() {
         let folder = tempfile::tempdir().unwrap();
         let hooks = folder.path().join("hooks.json");
         std::fs::write(&hooks, r#"{"diskDelayMillis":20}"#).unwrap();

@@ -1,4 +1,4 @@
-//! Who runs this node's containers, as the settings say.
+//! Opens the configured container runtime.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -8,11 +8,11 @@ use runtime::{ContainerRuntime, Containerd, ContainerdConfig};
 use super::StartError;
 use crate::config::Config;
 
-/// Folder of the containers' part in the state directory.
+/// The runtime's subdirectory of the state directory.
 const STATE: &str = "containers";
 
-/// The runtime of a node that runs pods. It is not asked for anything yet: where containerd does not answer, the node
-/// starts all the same, and serves the API.
+/// Returns the runtime if this node runs pods. It does not connect yet, so the node starts and serves the API even if
+/// containerd is down.
 pub(crate) fn open(config: &Config) -> Result<Option<Arc<dyn ContainerRuntime>>, StartError> {
     if !config.pods {
         return Ok(None);
@@ -21,7 +21,7 @@ pub(crate) fn open(config: &Config) -> Result<Option<Arc<dyn ContainerRuntime>>,
         return Ok(Some(machine.runtime.clone()));
     }
     let refuse = |error: &dyn Error| StartError::Runtime(chain(error));
-    // The binary is also what runs beside containers: `mesh logger`, `mesh pause`.
+    // The same binary provides the container helpers `mesh logger` and `mesh pause`.
     let helper = std::env::current_exe().map_err(|error| refuse(&error))?;
     let containerd = ContainerdConfig {
         socket: config.containerd.socket.clone(),
@@ -36,7 +36,7 @@ pub(crate) fn open(config: &Config) -> Result<Option<Arc<dyn ContainerRuntime>>,
     Ok(Some(Arc::new(containerd)))
 }
 
-/// An error and its causes.
+/// Formats an error with its chain of causes.
 fn chain(error: &dyn Error) -> String {
     match error.source() {
         Some(cause) => format!("{error}: {}", chain(cause)),

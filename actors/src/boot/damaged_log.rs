@@ -1,7 +1,7 @@
-//! Replaces a damaged Raft log with an empty one, which the leader then refills. Main function: [`quarantine`].
+//! Replaces a damaged Raft log with an empty one, which the leader then refills.
 //!
-//! The node keeps its identity, its pods and its volumes. It does not vote until it has caught up: `consensus` treats it
-//! like a node whose disk was rolled back.
+//! The node keeps its identity, its pods and its volumes. It does not vote until it has caught up: `consensus` treats
+//! it like a node whose disk was rolled back.
 
 use membership::Role;
 use net_cluster::NodeId;

@@ -1,4 +1,4 @@
-//! Why a node does not start, in words for the person who started it.
+//! Startup errors, worded for the operator.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -8,28 +8,28 @@ use crate::config::ConfigError;
 use crate::home::HomeError;
 use crate::pki::secrets::SecretsError;
 
-/// Why a node does not start.
+/// The reason why a node failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A setting cannot work.
+    /// A setting is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// The data directory cannot be used.
     #[error(transparent)]
     Home(#[from] HomeError),
-    /// The log is not where the settings want it.
+    /// The Raft log could not be placed in the configured directory.
     #[error(transparent)]
     LogPlace(#[from] LogPlaceError),
     /// The node's identity cannot be used.
     #[error(transparent)]
     Identity(#[from] net_cluster::IdentityError),
-    /// The host's name is no node name.
-    #[error("the host's name {0:?} cannot name a node; choose a name with --name")]
+    /// The hostname is not a valid node name.
+    #[error("the hostname {0:?} is not a valid node name; choose a name with --name")]
     Name(String),
     /// The data directory belongs to another cluster.
     #[error(
-        "{path} holds a node of cluster {cluster}, which is not the token's; leave that cluster with `mesh leave`, or name \
-         another folder with --data-dir"
+        "{path} holds a node of cluster {cluster}, but the token is for another cluster; leave the current \
+         cluster with `mesh leave`, or choose another directory with --data-dir"
     )]
     OtherCluster {
         /// The data directory.
@@ -37,10 +37,10 @@ pub enum StartError {
         /// The cluster it belongs to.
         cluster: String,
     },
-    /// `mesh restore` did not come to its end.
+    /// `mesh restore` was interrupted.
     #[error("{} holds the remains of an interrupted restore: run `mesh restore` again", .0.display())]
     Unfinished(PathBuf),
-    /// A part of a node, without what makes it one.
+    /// The data directory holds node data but no `member.json`.
     #[error(
         "{} holds {found} but no member.json, so it is not a member of a cluster. If that file was lost, put it back. \
          To rejoin a cluster and keep the volumes here, run `mesh join --replace`. To create a new cluster, choose an empty \
@@ -49,14 +49,14 @@ pub enum StartError {
     NoMember {
         /// The data directory.
         path: PathBuf,
-        /// Something in it.
+        /// One of the entries found in it.
         found: String,
     },
-    /// There was a node, and nothing of it is left here.
+    /// The data directory is empty, but a node used it before.
     #[error(
-        "{} is empty, but it was the data directory of node {node:?} in cluster {cluster:?}: is its disk mounted? Where its data \
-         is gone for good, `mesh join --replace` brings the node back into its cluster; to found a new one, delete {} and \
-         start again", path.display(), note.display()
+        "{} is empty, but it was the data directory of node {node:?} in cluster {cluster:?}: is its disk \
+         mounted? If the data is permanently lost, run `mesh join --replace` to rejoin the cluster. To create \
+         a new cluster, delete {} and start again", path.display(), note.display()
     )]
     Gone {
         /// The data directory.
@@ -65,13 +65,14 @@ pub enum StartError {
         node: String,
         /// Its cluster.
         cluster: String,
-        /// Where that is remembered.
+        /// The marker file that records this.
         note: PathBuf,
     },
-    /// The disk is of a time before the cluster's other members.
+    /// The disk was rolled back to before the other members joined.
     #[error(
-        "this data directory was put back to a state from before other members joined, and they continued without it: delete \
-         its member.json and run `mesh join --replace`, which keeps the volumes. If it was not put back, delete {}", .0.display()
+        "this data directory was rolled back to a state from before other members joined, and they continued \
+         without it: delete its member.json and run `mesh join --replace`, which keeps the volumes. If it was \
+         not rolled back, delete {}", .0.display()
     )]
     Outdated(PathBuf),
     /// The Raft log is damaged, and no other voter has a copy.
@@ -81,64 +82,64 @@ pub enum StartError {
          the volumes"
     )]
     OnlyLogDamaged(String),
-    /// An older release than the cluster's.
+    /// This release is too old for the cluster.
     #[error(
-        "the cluster is at feature level {level} and this release knows up to {ours}: install the release that the other \
-         members run"
+        "the cluster is at feature level {level} and this release supports up to {ours}: install the release \
+         that the other members run"
     )]
     FeatureLevel {
-        /// The cluster's.
+        /// The cluster's feature level.
         level: u32,
-        /// The newest this binary knows.
+        /// The highest level that this binary supports.
         ours: u32,
     },
-    /// The control port.
+    /// The control port could not be bound.
     #[error(transparent)]
     Bind(#[from] net_cluster::BindError),
-    /// The API port.
-    #[error("cannot listen on {address} ({source}); is another mesh running? choose another with --api-listen")]
+    /// The API port could not be bound.
+    #[error("cannot listen on {address} ({source}); is another mesh running? choose another address with --api-listen")]
     Listen {
-        /// Where.
+        /// The listen address.
         address: SocketAddr,
-        /// Why.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// The control endpoint.
+    /// The control endpoint failed to start.
     #[error(transparent)]
     Endpoint(#[from] net_cluster::EndpointError),
-    /// The cluster did not admit it.
+    /// Joining the cluster failed.
     #[error(transparent)]
     Join(#[from] net_cluster::JoinError),
-    /// The cluster's secrets.
+    /// The cluster's secrets could not be created or read.
     #[error(transparent)]
     Secrets(#[from] SecretsError),
-    /// A certificate could not be made.
+    /// A certificate could not be issued.
     #[error(transparent)]
     Certificate(#[from] net_cluster::ca::CaError),
-    /// The log or the agreement.
+    /// Raft failed to start.
     #[error(transparent)]
     Agreement(#[from] consensus::StartError),
-    /// The disk beneath the log.
+    /// The Raft log's disk failed.
     #[error(transparent)]
     Disk(#[from] wal::DiskError),
-    /// The founding was not agreed on.
-    #[error("the new cluster could not be founded: {0}")]
+    /// The new cluster's initial state was not committed.
+    #[error("failed to create the new cluster: {0}")]
     Founding(supervisor::Error),
-    /// What containers need is not granted.
+    /// The container runtime could not be opened, usually for lack of privileges.
     #[error("this node cannot run pods ({0}); start it as root, or with --no-pods to serve the API only")]
     Runtime(String),
-    /// Who runs containers does not answer.
+    /// containerd is unreachable.
     #[error(
-        "containerd does not answer at {}: {why}; start it, name its socket with --containerd-socket, or start this node with \
-         --no-pods to serve the API only", socket.display()
+        "cannot reach containerd at {}: {why}; start it, specify its socket with --containerd-socket, or \
+         start this node with --no-pods to serve the API only", socket.display()
     )]
     Containerd {
-        /// Where it should.
+        /// Path of the containerd socket.
         socket: PathBuf,
-        /// What happened instead.
+        /// The connection error.
         why: String,
     },
-    /// No membership where there must be one.
+    /// The node has no membership record.
     #[error("this node is not part of a cluster")]
     Unfounded,
 }

@@ -1,8 +1,8 @@
-//! Reuses the data directory of a node that is no longer a member, without touching its volumes. Main function:
-//! [`archive`].
+//! Reuses the data directory of a node that is no longer a member, without touching its volumes.
 //!
 //! Telling operators to empty the directory would destroy persistent volumes, and a recursive delete also descends into
-//! volumes that are still mounted for pods. So they only remove `member.json`, and the rest is moved, never deleted.
+//! volumes that are still mounted for pods. So operators only remove `member.json`, and the rest is moved, never
+//! deleted.
 
 use std::fs::{self, File};
 use std::io;
@@ -60,7 +60,7 @@ pub(crate) fn archive(data_dir: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// The entries that are left in a directory that held these.
+    /// Archives a directory that holds `entries` and returns the entries that remain.
     fn after_archiving(entries: &[&str]) -> Vec<String> {
         let dir = tempfile::tempdir().unwrap();
         entries.iter().for_each(|entry| fs::create_dir(dir.path().join(entry)).unwrap());
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_former_node_is_archived_and_its_volumes_stay() {
+    fn archives_only_former_node_and_keeps_volumes() {
         assert_eq!(
             after_archiving(&["disk.key", "identity", "pods", "raft", "volumes"]),
             ["former", "pods", "volumes"]

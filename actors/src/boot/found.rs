@@ -1,4 +1,4 @@
-//! Founds a cluster of one.
+//! Bootstraps a single-node cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +17,11 @@ use crate::home::{CLUSTER_KEY, Home, MEMBERSHIP_VERSION, Membership, note::Note}
 use crate::membership::joining::peer;
 use crate::pki::secrets::Secrets;
 
-/// How long a new cluster of one may take to elect its only member and store its founding.
+/// Time allowed for a new cluster to elect its only member and commit its initial state.
 const FOUNDING_LIMIT: Duration = Duration::from_secs(30);
 
-/// A cluster of one. `member.json` is written last: until then, the next start founds anew over what is left.
+/// Bootstraps a cluster. `member.json` is written last, so after an interruption the next start bootstraps again over
+/// the leftovers.
 pub(super) async fn found(
     config: Config,
     home: Home,

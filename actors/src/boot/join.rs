@@ -11,13 +11,13 @@ use super::{StartError, known_level, node_name};
 use crate::config::Config;
 use crate::home::{MEMBERSHIP_VERSION, Membership};
 
-/// How long a joiner asks a busy cluster again.
+/// How long a joining node retries while the cluster is busy.
 const JOIN_PATIENCE: Duration = Duration::from_secs(60);
 
-/// How long a member that is told to join again looks for somebody who confirms it.
+/// How long an existing member that is told to join again waits for confirmation.
 const AGAIN_PATIENCE: Duration = Duration::from_secs(3);
 
-/// Asks the cluster for membership.
+/// Requests membership in the cluster.
 pub(super) async fn join(
     config: &Config,
     identity: &Identity,
@@ -34,7 +34,7 @@ pub(super) async fn join(
     Ok(membership(answer, name))
 }
 
-/// Asks the cluster whether this member is one still. Where nobody answers now, what the disk remembers stands.
+/// Confirms that this node is still a member. If no member responds, the stored membership is used.
 pub(super) async fn again(
     config: &Config,
     identity: &Identity,
@@ -50,7 +50,7 @@ pub(super) async fn again(
             Err(refusal.into())
         }
         Err(error) => {
-            info!(%error, "membership not confirmed, going on");
+            info!(%error, "could not confirm membership; continuing with the stored one");
             Ok(known)
         }
     }

@@ -1,8 +1,8 @@
-//! Where this node's log and snapshots lie: in the data directory, or on a disk of their own (`logDir`). Main function: [`settle`].
+//! Places the Raft log and snapshots in the data directory or in a separately configured directory.
 //!
-//! A link in the data directory leads there, and it is what counts: whoever works with the data directory alone (`mesh
-//! recover`, an older release) follows it. Where the setting names another place than the link, the log moves before the
-//! node starts; a crash leaves it whole in one of the two.
+//! A symlink in the data directory points to the location and is authoritative, so tools that know only the data
+//! directory (`mesh recover`, older releases) follow it. If the setting differs from the link, the log is moved before
+//! the node starts. After a crash, the log is intact in one of the two locations.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -16,33 +16,33 @@ use wal::{DiskError, FileDisk};
 use crate::home::Home;
 use crate::home::LOG;
 
-/// What takes the log's place, and then what it had before, until that is gone.
+/// Temporary name during a move: first the new location, then the old one until it is deleted.
 const BESIDE: &str = "raft.moving";
 
-/// Logs that may lie in one folder: of nodes that share it, and of histories that were recovered from.
+/// Maximum number of logs in one directory, from nodes that share it and from earlier recoveries.
 const PLACES: u32 = 100;
 
-/// Why the log is not where the settings want it; it is whole where it was.
+/// An error while placing the Raft log. The log is intact in its previous location.
 #[derive(Debug, thiserror::Error)]
 pub enum LogPlaceError {
-    /// The disk is not there.
-    #[error("this node's log lies in {0}, which does not exist: is its disk mounted? Nothing was changed")]
+    /// The symlink's target does not exist.
+    #[error("this node's Raft log is in {0}, which does not exist: is its disk mounted? Nothing was changed")]
     Missing(PathBuf),
-    /// The setting.
-    #[error("logDir: {0} is not usable: make the folder, or mount its disk, first")]
+    /// The configured directory does not exist.
+    #[error("the Raft directory {0} is not usable: create the directory or mount its disk first")]
     NoFolder(PathBuf),
     /// Too many logs.
-    #[error("logDir: {0} holds {PLACES} logs already: remove those that nobody uses")]
+    #[error("the Raft directory {0} already holds {PLACES} logs: remove the unused ones")]
     Crowded(PathBuf),
-    /// Somebody writes it.
+    /// The log could not be opened, for example because another process has locked it.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The file system.
-    #[error("the log could not be moved, and is whole where it was: {path}: {source}")]
+    /// A file system operation failed.
+    #[error("failed to move the Raft log; it is intact in its previous location: {path}: {source}")]
     Io {
-        /// Which file or folder.
+        /// The affected file or directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
 }
@@ -51,7 +51,7 @@ fn at<T>(path: &Path, result: io::Result<T>) -> Result<T, LogPlaceError> {
     result.map_err(|source| LogPlaceError::Io { path: path.into(), source })
 }
 
-/// Refuses a setting that names no folder. Changes nothing, so that a node can ask before it joins.
+/// Checks that the configured directory exists. It changes nothing, so a node can call it before joining.
 pub(super) fn check(wanted: Option<&Path>) -> Result<(), LogPlaceError> {
     match wanted {
         Some(folder) if !folder.is_dir() => Err(LogPlaceError::NoFolder(folder.into())),
@@ -59,7 +59,7 @@ pub(super) fn check(wanted: Option<&Path>) -> Result<(), LogPlaceError> {
     }
 }
 
-/// Sees that the log lies in a folder within `wanted`, or within the data directory.
+/// Ensures that the log is in a subdirectory of `configured`, or in the data directory if that is `None`.
 pub(super) fn settle(home: &Home, wanted: Option<&Path>) -> Result<(), LogPlaceError> {
     let (log, beside) = (home.path(LOG), home.path(BESIDE));
     let wanted = wanted.map(|path| at(path, std::path::absolute(path))).transpose()?;
@@ -68,7 +68,7 @@ pub(super) fn settle(home: &Home, wanted: Option<&Path>) -> Result<(), LogPlaceE
     if let Some(lost) = lies.as_ref().filter(|place| !place.is_dir()) {
         return Err(LogPlaceError::Missing(lost.clone()));
     }
-    discard(&beside)?; // a move that was cut short left either what it had not finished, or what it had moved
+    discard(&beside)?; // An interrupted move leaves either an incomplete copy or the old location.
     match &wanted {
         _ if lies.as_deref().and_then(Path::parent) == wanted.as_deref() => Ok(()),
         Some(folder) if !log.exists() => {
@@ -84,7 +84,7 @@ pub(super) fn settle(home: &Home, wanted: Option<&Path>) -> Result<(), LogPlaceE
     }
 }
 
-/// Removes a folder, or a link and the folder to which it leads.
+/// Removes a directory, or a symlink together with its target directory.
 pub(crate) fn discard(path: &Path) -> Result<(), LogPlaceError> {
     let gone = |removed: io::Result<()>| match removed {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -107,12 +107,12 @@ fn relocate(home: &Home, wanted: Option<&Path>, log: &Path, beside: &Path) -> Re
         }
         None => beside.to_owned(),
     };
-    info!(from = %log.display(), to = %place.display(), "the log moves");
+    info!(from = %log.display(), to = %place.display(), "moving the Raft log");
     at(&place, create(&place))?;
     for entry in at(log, fs::read_dir(log))? {
         let from = at(log, entry)?.path();
         let name = from.file_name().unwrap_or_default();
-        // Neither the lock nor what was never finished is part of the log.
+        // The lock file and temporary files are not part of the log.
         if from.is_file() && name != "lock" && from.extension().is_none_or(|end| end != "tmp") {
             let to = place.join(name);
             at(&to, fs::copy(&from, &to).and_then(|_| sync(&to)))?;
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_follows_the_setting_and_is_never_left_behind() {
+    fn log_follows_configured_directory() {
         let root = tempfile::tempdir().unwrap();
         let home = Home::open(&root.path().join("data")).unwrap();
         let folders = ["a", "b"].map(|name| root.path().join(name));
@@ -167,9 +167,9 @@ mod tests {
             assert_eq!(written(), b"kept", "{wanted:?}");
             assert_eq!(names(&home.path("")), ["raft"], "{wanted:?}");
         }
-        assert_eq!((names(a).len(), names(b)), (0, vec!["raft".to_owned()]), "what has moved leaves nothing");
+        assert_eq!((names(a).len(), names(b)), (0, vec!["raft".to_owned()]), "the old location must be empty");
 
-        // Another node's log, or that of an old history, is not ours to touch.
+        // The log of another node, or from before a recovery, must not be touched.
         fs::create_dir(a.join("raft")).unwrap();
         settle(&home, Some(a)).unwrap();
         assert_eq!((written(), names(a)), (b"kept".to_vec(), vec!["raft".to_owned(), "raft-2".to_owned()]));

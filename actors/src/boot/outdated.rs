@@ -1,22 +1,23 @@
-//! Notices that this node's disk was put back to a state from before other members joined. Then it knows nobody who could tell it
-//! so: it takes itself for the only voter, while the cluster goes on elsewhere. But the others call it, with certificates
-//! of the cluster's own authority. Main function: [`outdated`].
+//! Detects that this node's disk was rolled back to before the other members joined.
+//!
+//! Such a node believes that it is the only voter, while the cluster continues elsewhere, and it knows no member that
+//! could correct it. It finds out when those members connect with certificates from the cluster's CA.
 
 use membership::former;
 
 use crate::context::Context;
 use crate::home::HomeError;
 
-/// Lies in the data directory from then on, so that the node does not lead again.
+/// Marker file in the data directory that keeps the node from starting and leading again.
 pub(crate) const OUTDATED: &str = "outdated";
 
-/// Returns once a member has called that this node, which leads alone, has never heard of.
+/// Returns once this node is the sole voter and an unknown member has connected.
 pub async fn outdated(context: &Context) {
     let mut certified = context.endpoint.certified_strangers();
     loop {
         let stranger = *certified.borrow_and_update();
         let status = context.raft.status();
-        // Where others vote too, they may have admitted it a moment ago.
+        // With other voters, the unknown member may just have been admitted by one of them.
         let alone = status.leader == Some(context.id()) && status.voters.len() == 1;
         if let (Some(key), true, Ok(view)) = (stranger, alone, context.view().await)
             && !former::knows_key(&view, key)
@@ -29,10 +30,10 @@ pub async fn outdated(context: &Context) {
     }
 }
 
-/// Keeps the node from starting again on this data directory; returns what its user should know.
+/// Prevents the node from starting again with this data directory, and returns the message for the operator.
 ///
 /// # Errors
-/// Where that cannot be written.
+/// Fails if the marker cannot be written.
 pub fn retire(context: &Context) -> Result<String, HomeError> {
     context.home.write(OUTDATED, b"")?;
     Ok(super::StartError::Outdated(context.home.path(OUTDATED)).to_string())

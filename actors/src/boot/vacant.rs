@@ -1,5 +1,5 @@
-//! Whether a data directory may become that of a new node. A cluster is founded where nothing is and nothing was, so that a
-//! missing disk, or one missing file, is never taken for a new machine. Main function: [`check`].
+//! Checks whether a data directory may be used for a new node. A cluster is bootstrapped only in a directory that is
+//! empty and never held a node, so that an unmounted disk or a missing file is not mistaken for a new machine.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -8,22 +8,22 @@ use std::path::Path;
 use super::{StartError, former_node::INHERITED};
 use crate::home::{CLUSTER_KEY, DISK_KEY, Home, HomeError, UNFINISHED, note::Note};
 
-/// Lies in the data directory from before anything else is written there until its node is a member: what is beside it was never
-/// told to anybody, and may go.
+/// Marker file that exists from before the first write until the node is a member. While it exists, no other node
+/// depends on the directory's contents, so they may be deleted.
 pub(super) const BEGUN: &str = "begun";
 
-/// What the file system itself puts into an empty directory (ext4).
+/// Created by ext4 in an otherwise empty file system.
 pub(crate) const OF_FILE_SYSTEM: &str = "lost+found";
 
-/// What counts as nothing: also what a node leaves behind that could not join or found, since who it is comes first, and the seccomp
-/// profiles that an operator lays ready for it.
+/// Entries that do not make a directory non-empty: these include the identity left by a failed join or bootstrap, and
+/// seccomp profiles provided by the operator.
 const NOTHING: [&str; 4] = [OF_FILE_SYSTEM, "identity", "member.json.new", "seccomp"];
 
-/// What a node that was to become a member may have written by then.
+/// Entries that a node may write before it becomes a member.
 const WRITTEN: [&str; 3] = ["raft", CLUSTER_KEY, DISK_KEY];
 
-/// Refuses a data directory without a membership that holds, or held, a node's data. Changes nothing. One that joins is
-/// asked for by name and admitted by others, so only who founds has to explain what became of a former node.
+/// Rejects a data directory that has no membership but holds, or once held, a node's data. Changes nothing. The marker
+/// of a former node blocks only a bootstrap, because a join is explicit and must be accepted by the cluster.
 pub(super) fn check(data_dir: &Path, founds: bool) -> Result<(), StartError> {
     if data_dir.join(UNFINISHED).exists() {
         return Err(StartError::Unfinished(data_dir.into()));
@@ -34,14 +34,14 @@ pub(super) fn check(data_dir: &Path, founds: bool) -> Result<(), StartError> {
     if let Some(found) = found.filter(|_| !data_dir.join(BEGUN).exists()) {
         return Err(StartError::NoMember { path: data_dir.into(), found });
     }
-    // Also where something was begun: a join that failed says nothing of the node that was here before.
+    // This also applies if `STARTED_MARKER` exists: a failed join says nothing about the previous node.
     match Note::find(data_dir).filter(|_| founds) {
         Some((note, of)) => Err(StartError::Gone { path: data_dir.into(), node: of.node, cluster: of.cluster, note }),
         None => Ok(()),
     }
 }
 
-/// The first thing by name in a directory, if there is any but these.
+/// Returns the alphabetically first entry of a directory that is not in `ignored`.
 pub(crate) fn anything(data_dir: &Path, but: &[&str]) -> io::Result<Option<String>> {
     let entries = match std::fs::read_dir(data_dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -52,14 +52,15 @@ pub(crate) fn anything(data_dir: &Path, but: &[&str]) -> io::Result<Option<Strin
     Ok(names.into_iter().filter(|name| !but.contains(&name.as_str())).min())
 }
 
-/// A node is about to become a member: what an earlier attempt left, which nobody else has seen, is discarded.
+/// Marks the start of a join or bootstrap, and discards the leftovers of an earlier attempt, which no other node has
+/// seen.
 pub(super) fn begin(home: &Home) -> Result<(), HomeError> {
     let marker = home.path(BEGUN);
     let marked = File::create(&marker).and_then(|file| file.sync_all()).and_then(|()| sync(home));
     marked.map_err(|source| HomeError::Io { path: marker, source })?;
     for name in WRITTEN {
         let path = home.path(name);
-        // Not what a link leads to: that may be somebody else's.
+        // Do not follow a symlink: its target may belong to another node.
         let folder = path.symlink_metadata().is_ok_and(|found| found.is_dir());
         let gone = if folder { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
         match gone {
@@ -70,7 +71,7 @@ pub(super) fn begin(home: &Home) -> Result<(), HomeError> {
     Ok(())
 }
 
-/// The node is a member: from now on its data is worth something.
+/// Removes the marker once the node is a member. From then on its data must be preserved.
 pub(super) fn end(home: &Home) -> Result<(), HomeError> {
     let marker = home.path(BEGUN);
     let removed = match std::fs::remove_file(&marker) {
@@ -88,7 +89,7 @@ fn sync(home: &Home) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// Founds in a directory that holds these; says what is wrong, if anything.
+    /// Checks a bootstrap in a directory that holds `entries` and returns the error, if any.
     fn founds(entries: &[&str]) -> Option<String> {
         let dir = tempfile::tempdir().unwrap();
         entries.iter().for_each(|entry| std::fs::create_dir(dir.path().join(entry)).unwrap());
@@ -96,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_as_good_as_empty_is_founded_in() {
+    fn bootstraps_only_in_empty_directory() {
         for empty in [&[][..], &["lost+found"], &["identity", "seccomp"], &[BEGUN, "identity", "raft", "cluster.key"]] {
             assert_eq!(founds(empty), None, "{empty:?}");
         }
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_cut_short_begins_anew_and_what_came_to_its_end_never() {
+    fn discards_interrupted_attempt_but_not_completed_one() {
         let dir = tempfile::tempdir().unwrap();
         let home = Home::open(dir.path()).unwrap();
         begin(&home).unwrap();

@@ -1,4 +1,4 @@
-//! What stands in for a machine where many nodes share one process: `examples/swarm`. Main type: [`Machine`].
+//! A simulated machine, for running many nodes in one process as `examples/swarm` does.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,12 +6,12 @@ use std::sync::Arc;
 use kubelet_agent::network::Network;
 use runtime::ContainerRuntime;
 
-/// Who runs a node's containers, and who attaches its pods.
+/// A node's simulated container runtime and pod network.
 #[derive(Clone)]
 pub struct Machine {
-    /// In place of containerd.
+    /// Replaces containerd.
     pub runtime: Arc<dyn ContainerRuntime>,
-    /// In place of the kernel's namespaces.
+    /// Replaces the kernel's network namespaces.
     pub network: Arc<dyn Network>,
 }
 

@@ -1,4 +1,4 @@
-//! Events of the control plane: written by whoever leads. Main type: [`Leader`].
+//! Writes the control plane's Events from the leader.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use serde_json::Value;
 
 use crate::context::Context;
 
-/// Writes while this node leads, as a part of the control plane.
+/// An Event sink that writes as a control plane component while this node is the leader.
 pub struct Leader {
-    /// Of the node.
+    /// The node's shared state.
     pub context: Arc<Context>,
-    /// As whom.
+    /// The user that writes the Events.
     pub user: User,
-    /// Field manager of what it writes.
+    /// The field manager of the writes.
     pub manager: &'static str,
 }
 
@@ -33,7 +33,7 @@ impl Leader {
     fn client(&self) -> Result<apiserver::Client, ApiError> {
         let serving = self.context.api.borrow().clone();
         let (Some(term), Some(serving)) = (self.context.leading(), serving) else {
-            return Err(ApiError::unavailable("this node does not lead"));
+            return Err(ApiError::unavailable("this node is not the leader"));
         };
         Ok(serving.server.client().of(self.user.clone(), self.manager).fenced(term))
     }

@@ -1,4 +1,4 @@
-//! What every node is told of members and cluster. Main type: [`Feed`].
+//! The membership feed: the members and cluster settings that every node receives.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -18,79 +18,79 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use store::{Event, Revision, Scope};
 
-/// A new key signs tokens only after so long, in seconds: until then every API server has heard of it.
+/// Seconds before a new key starts to sign tokens, so that every API server has loaded it first.
 pub(crate) const SETTLED_SECONDS: i64 = 10;
 
-/// After so long, in seconds, every API server signs by the new key: they look every 10 s.
+/// Seconds after which every API server signs with the new key. They check every 10 s.
 pub(crate) const SIGNED_SECONDS: i64 = SETTLED_SECONDS + 20;
 
-/// Where the cluster's own objects are.
+/// Namespace of the cluster's own objects.
 const SYSTEM_NAMESPACE: &str = "kube-system";
 
-/// Answer to `MEMBERS`; JSON, whose fields may grow.
+/// The response to `MEMBERS`. Sent as JSON, which may gain fields.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Feed {
-    /// The revision this was read at; to be sent with the next question.
+    /// The revision at which the feed was read. Send it with the next request.
     pub revision: Revision,
     /// The cluster's incarnation.
     pub incarnation: u64,
-    /// All members, by id. Those that did not change are shared with the feed before.
+    /// All members, sorted by ID. Unchanged members are shared with the previous feed.
     pub members: Vec<Arc<Member>>,
-    /// The cluster's facts, with all ranges that pods have by now.
+    /// The cluster settings, with all current pod ranges.
     #[serde(default)]
     pub cluster: Option<Cluster>,
-    /// Ids and keys of former members.
+    /// IDs and keys of former members.
     pub removed: Vec<(NodeId, membership::KeyFingerprint)>,
-    /// The feature level in force; absent where the teller knows of none.
+    /// The active feature level, or 0 if the sender knows none.
     #[serde(default)]
     pub feature_level: u32,
-    /// Which level each member said that it knows, by id.
+    /// The feature level that each member supports, sorted by ID.
     #[serde(default)]
     pub features: Vec<(NodeId, u32)>,
-    /// The authorities in force, where they are not the first.
+    /// The current CAs, if they have been rotated.
     #[serde(default)]
     pub authorities: Option<Authorities>,
-    /// The replacement of authorities that is under way.
+    /// The CA rotation in progress.
     #[serde(default)]
     pub rotation: Option<Rotation>,
-    /// What is set for all kubelets, as written; see [`kubelet::config`].
+    /// The unparsed cluster-wide kubelet configuration; see [`kubelet::config`].
     #[serde(default)]
     pub kubelet_config: Option<String>,
-    /// Addresses that load balancers have here: the first and the last of each range.
+    /// Load balancer address pools, as the first and last address of each range.
     #[serde(default)]
     pub pools: Vec<(IpAddr, IpAddr)>,
-    /// Ranges of Services' addresses beside those in the cluster's facts.
+    /// Service ranges in addition to those in `cluster`.
     #[serde(default)]
     pub more_service_ranges: Vec<IpNet>,
 }
 
 impl Feed {
-    /// ServiceAccount tokens from before this second (Unix time) are to be renewed: another key signs them now.
+    /// Returns the Unix time before which ServiceAccount tokens must be renewed, because the signing key has changed.
     pub fn tokens_since(&self) -> Option<i64> {
         let begun = self.rotation.map(|rotation| rotation.begun);
         begun.or(self.authorities.map(|authorities| authorities.since)).map(|since| since + SIGNED_SECONDS)
     }
 
-    /// The member of this id.
+    /// Returns the member with this ID.
     pub fn member(&self, id: NodeId) -> Option<&Member> {
         let place = self.members.binary_search_by_key(&id, |member| member.id).ok()?;
         Some(&self.members[place])
     }
 
-    /// What this node's own state says; `None` before the cluster is founded in it.
+    /// Builds the feed from a view. Returns `None` if the view predates the cluster's bootstrap.
     pub fn of(view: &store::View) -> Option<Self> {
         let removed = membership::removed(view);
         Some(Self { removed, ..Self::after(view, Revision(0))? })
     }
 
-    /// The same, for the price of what changed since this one.
+    /// Like [`Feed::of`], but reads only what changed since `self`.
     pub fn then(&self, view: &store::View) -> Option<Self> {
         let news = (self.revision <= view.revision()).then(|| News::of(view, self.revision)).flatten();
         news.and_then(|news| news.onto(self)).or_else(|| Self::of(view))
     }
 
-    /// Members that are not as they were before; `None` where one has gone.
+    /// Returns the members that were added or changed, or `None` if any member was removed.
     pub(crate) fn changed_since<'a>(&'a self, before: &Self) -> Option<Vec<&'a Member>> {
         let mut former = before.members.iter().peekable();
         let is_news =
@@ -99,7 +99,7 @@ impl Feed {
         (former.peek().is_none() && self.removed == before.removed).then_some(changed)
     }
 
-    /// What a state says, but of members only those that were written after that revision, and no former ones.
+    /// Builds a feed with only the members written after revision `after`, and without former members.
     fn after(view: &store::View, after: Revision) -> Option<Self> {
         let cluster = member::cluster(view)?;
         let more_service_ranges = more_service_ranges(view, &cluster);
@@ -120,18 +120,19 @@ impl Feed {
     }
 }
 
-/// Answer to `MEMBERS_SINCE`; JSON, whose fields may grow. Where a thousand nodes hear of one member, each hears of it alone.
+/// The response to `MEMBERS_SINCE`: an incremental update, so that a change to one member does not resend all members
+/// to every node. Sent as JSON, which may gain fields.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct News {
-    /// Of members what changed; former ones all, or none where none is new.
+    /// The changed members. Lists all former members if any was newly removed, and none otherwise.
     changed: Feed,
-    /// How many members there are, so that what was missed is noticed.
+    /// The total number of members, used to detect missed updates.
     members: usize,
 }
 
 impl News {
-    /// What changed after that revision.
+    /// Returns the changes after revision `after`.
     pub fn of(view: &store::View, after: Revision) -> Option<Self> {
         let mut changed = Feed::after(view, after)?;
         if former::is_removed_after(view, after) {
@@ -140,7 +141,7 @@ impl News {
         Some(Self { changed, members: member::count(view) })
     }
 
-    /// What is known with this; `None` where something was missed, or all of it is of another history.
+    /// Applies the update to `known`. Returns `None` if an update was missed or the cluster's incarnation differs.
     pub fn onto(self, known: &Feed) -> Option<Feed> {
         let Self { changed, members: count } = self;
         let gone = || changed.removed.iter().map(|(id, _)| *id);
@@ -152,7 +153,7 @@ impl News {
     }
 }
 
-/// A list by id, with what has changed and without what is gone.
+/// Applies changes and removals to a list that is sorted by ID.
 fn amended<T: Clone>(known: &[T], changed: Vec<T>, gone: impl Iterator<Item = NodeId>, id: fn(&T) -> NodeId) -> Vec<T> {
     let mut all = known.to_vec();
     for one in changed {
@@ -169,22 +170,22 @@ fn amended<T: Clone>(known: &[T], changed: Vec<T>, gone: impl Iterator<Item = No
     all
 }
 
-/// Where every node answers the cluster's names: the tenth address of each range of Services that it was founded with, by custom.
+/// Returns the cluster DNS addresses: by convention, the tenth address of each Service range set at bootstrap.
 pub(crate) fn dns_addresses(cluster: &Cluster) -> Vec<IpAddr> {
     const TENTH: u32 = 10;
     let tenth = |range: &IpNet| Some(nth(range.network(), TENTH)).filter(|address| range.contains(address));
     cluster.service_ranges.iter().filter_map(tenth).collect()
 }
 
-/// The parts of the state that a [`Feed`] is made of.
+/// Returns the watch scopes from which a [`Feed`] is built.
 pub fn feed_scopes() -> [Scope; 4] {
     let config = |name| object::key(&CONFIG_MAP, SYSTEM_NAMESPACE, name);
     let all = ["mesh/".into(), config(config::NAME), config(settings::NAME), object::prefix(&SERVICE_CIDR, "")];
     all.map(|prefix| Scope { prefix, index: None })
 }
 
-/// Whether a [`Feed`] may be another one now. Audits are none of it: each voter writes into every one, and all nodes would be told
-/// of all members again.
+/// Returns whether an event may change the [`Feed`]. Consistency check records are excluded: every voter writes one per
+/// round, which would resend the feed to all nodes.
 pub(crate) fn concerns_members(event: &Event) -> bool {
     event.new.as_ref().or(event.old.as_ref()).is_some_and(|record| !record.key.starts_with(keys::AUDIT))
 }
@@ -193,7 +194,8 @@ fn pod_ranges(view: &store::View) -> Vec<IpNet> {
     ranges::pools(view).into_iter().map(|pool| pool.range).collect()
 }
 
-/// What ServiceCIDRs add, also those that are not ready: Services may still have addresses of them.
+/// Returns the additional ranges of ServiceCIDRs, including those that are not ready, because Services may still have
+/// addresses from them.
 fn more_service_ranges(view: &store::View, cluster: &Cluster) -> Vec<IpNet> {
     let prefix = object::prefix(&SERVICE_CIDR, "");
     let parse =
@@ -209,7 +211,7 @@ fn pools(view: &store::View) -> Vec<(IpAddr, IpAddr)> {
     settings.iter().flat_map(Settings::ranges_of_all).map(|range| (range.first, range.last)).collect()
 }
 
-/// A longer text is cut: that it is too long is for the node to say.
+/// Truncates an oversized configuration to one character over the limit, so that the node can report the error.
 fn kubelet_config(view: &store::View) -> Option<String> {
     let record = view.get(&object::key(&CONFIG_MAP, SYSTEM_NAMESPACE, config::NAME))?;
     let text = object::decode(record).pointer("/data")?.get(config::KEY)?.as_str()?.to_owned();

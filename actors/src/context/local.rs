@@ -1,4 +1,4 @@
-//! Streams of this node's own pods, from its container runtime. Main type: [`Local`].
+//! Serves logs, exec and port forwarding for this node's pods from its container runtime.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -19,13 +19,13 @@ use runtime::{Container, ContainerRuntime, ContainerState, Exec, ExecControl, Ex
 use tokio::sync::mpsc;
 use tracing::debug;
 
-/// Sizes of a terminal that wait: only the newest matters.
+/// Queued terminal resizes. Only the latest matters.
 const SIZES_MAX: usize = 4;
 
-/// How long a port of a pod may take to answer.
+/// Timeout for connecting to a pod's port.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Of containers' ids in the API.
+/// Prefix of container IDs in the API.
 const SCHEME: &str = "containerd://";
 
 /// Accepts port-forward requests for the node itself rather than for a pod.
@@ -34,15 +34,15 @@ pub(crate) trait NodeEndpoint: Send + Sync {
     fn connect(self: Arc<Self>, port: u16) -> BoxFuture<'static, std::io::Result<Box<dyn Duplex>>>;
 }
 
-/// Serves this node's pods; without a runtime, none.
+/// Serves the streams of this node's pods. Without a runtime, every request fails.
 #[derive(Debug)]
 pub struct Local {
     runtime: Option<Arc<dyn ContainerRuntime>>,
-    /// Where logs are.
+    /// Root directory of container logs.
     logs: PathBuf,
-    /// Made with the first log that is followed.
+    /// Created on first use.
     watcher: Mutex<Option<LogWatcher>>,
-    /// What the node itself answers.
+    /// The kubelet API server, for requests to the node itself.
     node: OnceLock<Weak<dyn NodeEndpoint>>,
 }
 
@@ -52,7 +52,7 @@ impl Local {
         Self { runtime, logs, watcher: Mutex::default(), node: OnceLock::new() }
     }
 
-    /// From now on the node itself can be asked; the first call counts.
+    /// Registers the kubelet API server. Only the first call has an effect.
     pub(crate) fn answer_by(&self, node: &Arc<dyn NodeEndpoint>) {
         let _ = self.node.set(Arc::downgrade(node));
     }
@@ -62,7 +62,7 @@ impl Local {
         self.runtime.as_deref().ok_or_else(missing)
     }
 
-    /// All attempts of a container, the oldest first.
+    /// Returns all attempts of a container, oldest first.
     async fn attempts(&self, place: &Place) -> Result<Vec<Container>, StreamError> {
         let mut all = self.runtime()?.containers_of_pod(&place.uid).await.map_err(failed)?;
         all.retain(|container| container.name == place.container);
@@ -97,7 +97,7 @@ impl Local {
         let reader = LogReader::open(&path, read_options(options), &self.watcher()?).await;
         let reader = match reader {
             Ok(reader) => reader,
-            // A program that could not be started has printed nothing.
+            // A container that failed to start has no log.
             Err(LogError::Missing(_)) => return Ok(stream::empty().boxed()),
             Err(error) => return Err(StreamError::Failed(error.to_string())),
         };
@@ -105,7 +105,7 @@ impl Local {
             match reader.next().await {
                 Ok(part) => part.map(|part| (part, reader)),
                 Err(error) => {
-                    debug!(%error, "log not read to its end");
+                    debug!(%error, "failed to read a log to its end");
                     None
                 }
             }
@@ -113,7 +113,7 @@ impl Local {
         .boxed())
     }
 
-    /// Tells of changes in folders of logs.
+    /// Returns the shared watcher of log directories.
     pub(crate) fn watcher(&self) -> Result<LogWatcher, StreamError> {
         let mut watcher = self.watcher.lock();
         if let Some(watcher) = &*watcher {
@@ -149,12 +149,12 @@ impl Local {
             ContainerState::Running { pid, .. } => Some(pid),
             _ => None,
         });
-        let no_network = || StreamError::Failed(format!("pod {:?} has no container that runs", place.pod));
+        let no_network = || StreamError::Failed(format!("pod {:?} has no running container", place.pod));
         let pid = pid.max().ok_or_else(no_network)?;
         let refused = |error: std::io::Error| StreamError::Failed(error.to_string());
         let wanted = match place.address.as_str() {
             "" => None,
-            address => Some(address.parse().map_err(|_| StreamError::Failed(format!("{address:?} is no address")))?),
+            address => Some(address.parse().map_err(|_| StreamError::Failed(format!("{address:?} is not an IP address")))?),
         };
         let connecting = tokio::task::spawn_blocking(move || connect(pid, wanted, port));
         let connected = connecting.await.map_err(std::io::Error::other);
@@ -164,7 +164,8 @@ impl Local {
     }
 }
 
-/// Connects to a port of the network that a process has: of an address, or of its loopback. Namespaces are a thread's own: this one ends with it.
+/// Connects to a port in a process's network namespace, on the given address or on loopback. `setns` affects only the
+/// calling thread, so this uses a temporary one.
 fn connect(pid: u32, wanted: Option<IpAddr>, port: u16) -> std::io::Result<TcpStream> {
     let network = File::open(format!("/proc/{pid}/ns/net"))?;
     let thread = std::thread::Builder::new().name("port-forward".into()).spawn(move || {
@@ -189,7 +190,7 @@ fn connect(pid: u32, wanted: Option<IpAddr>, port: u16) -> std::io::Result<TcpSt
             std::io::Error::new(why.kind(), format!("dial {network} {address}: {text}"))
         })
     })?;
-    thread.join().map_err(|_| std::io::Error::other("the thread that connects panicked"))?
+    thread.join().map_err(|_| std::io::Error::other("the connecting thread panicked"))?
 }
 
 fn read_options(options: &LogOptions) -> ReadOptions {
@@ -210,7 +211,7 @@ fn read_options(options: &LogOptions) -> ReadOptions {
 
 fn failed(error: RuntimeError) -> StreamError {
     StreamError::Failed(match error {
-        // As people know it from other runtimes.
+        // Use the same wording as other runtimes.
         RuntimeError::Exec { message } => format!("failed to exec in container: {message}"),
         other => other.to_string(),
     })
@@ -236,7 +237,7 @@ fn process(exec: Exec) -> Process {
 async fn follow_sizes(control: Box<dyn ExecControl>, mut sizes: mpsc::Receiver<Size>) {
     while let Some(Size { width, height }) = sizes.recv().await {
         if let Err(error) = control.resize(TerminalSize { width, height }).await {
-            debug!(%error, "terminal not resized");
+            debug!(%error, "failed to resize the terminal");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Since when members are silent. By monotonic time, so that a clock set wrong makes nobody dead. Main type: [`Liveness`].
+//! Tracks how long members have been unreachable. Uses monotonic time, so a wrong clock cannot make a member appear
+//! dead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -7,12 +8,12 @@ use net_cluster::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// Who is heard, and since when the others are not.
+/// The reachable members, and since when the others have been unreachable.
 #[derive(Debug)]
 pub struct Liveness {
-    /// Before this nobody was listened to.
+    /// When tracking started. Members never reached count as unreachable since then.
     started: Instant,
-    /// When those fell silent that were heard once.
+    /// When each formerly reachable member became unreachable.
     lost: Mutex<BTreeMap<NodeId, Instant>>,
     live: watch::Sender<BTreeSet<NodeId>>,
     /// Which members are reachable but cannot use the API.
@@ -31,19 +32,19 @@ impl Default for Liveness {
 }
 
 impl Liveness {
-    /// How long a member other than this node has been silent; `None` while it is heard.
+    /// Returns how long another member has been unreachable, or `None` if it is reachable.
     pub fn silence(&self, id: NodeId) -> Option<Duration> {
         let lost = self.lost.lock();
         let since = || lost.get(&id).copied().unwrap_or(self.started);
         (!self.live.borrow().contains(&id)).then(|| since().elapsed())
     }
 
-    /// Who is heard, this node among them; changes whenever somebody falls silent or is heard again.
+    /// Subscribes to the set of reachable members, which includes this node.
     pub fn live(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.live.subscribe()
     }
 
-    /// Who was heard until now and is no more fell silent at `since`.
+    /// Sets the reachable members. Those that drop out count as unreachable from `since`.
     pub(crate) fn note(&self, live: BTreeSet<NodeId>, since: Instant) {
         let mut lost = self.lost.lock();
         self.live.send_if_modified(|before| {

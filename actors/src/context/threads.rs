@@ -1,6 +1,7 @@
-//! Threads beside a node's own runtime, so that what may take long does not hold up what must not be late. Main functions: [`urgent`], [`bulk`].
+//! Extra Tokio runtimes that keep long-running work from delaying time-critical work.
 //!
-//! Each is there once for the whole process, from its first use on. Where no more threads are to be had, it is the caller's runtime.
+//! Each is created once per process, on first use. If its threads cannot be started, the caller's runtime is used
+//! instead.
 
 use std::sync::LazyLock;
 
@@ -12,13 +13,13 @@ static URGENT: Threads = LazyLock::new(|| start(Builder::new_multi_thread().work
 
 static BULK: Threads = LazyLock::new(|| start(Builder::new_multi_thread().thread_name("bulk")));
 
-/// Where signs of life are sent from: however much a node has to do, it is alive. Only what is short may run there.
+/// Returns the runtime for heartbeats, which must be sent however busy the node is. Run only short tasks on it.
 pub(crate) fn urgent() -> Handle {
     handle(&URGENT)
 }
 
-/// Where a leader decides. One look at all pods of a large cluster takes seconds, and a leader that does not answer for so long is replaced, by one
-/// that begins with the same look.
+/// Returns the runtime for the leader's controllers and scheduler. Scanning all pods of a large cluster takes seconds.
+/// A leader that was unresponsive for that long would be replaced by one that starts the same scan.
 pub(crate) fn bulk() -> Handle {
     handle(&BULK)
 }

@@ -1,7 +1,9 @@
-//! Gets certificates from an authority (RFC 8555) for the Ingresses and Gateways that ask for them, once an operator has agreed to it.
-//! Runs on the leader; every node answers the authority. Decided by [`routing::acme`]; run here. Main type: [`Acme`].
+//! Obtains ACME certificates (RFC 8555) for the Ingresses and Gateways that request them, once an operator has enabled
+//! it.
 //!
-//! What failed waits in this process' memory: a new leader tries at once, which the authorities' limits have room for.
+//! Runs on the leader; every node serves the HTTP-01 challenges. `routing::acme` decides which certificates are due.
+//!
+//! Retry backoff is kept in memory only. A new leader retries immediately, which stays within the CAs' rate limits.
 
 mod account;
 mod order;
@@ -35,50 +37,50 @@ use supervisor::{Error, Next, Rules, Work};
 
 pub(crate) use account::ACCOUNT;
 
-/// Where settings and account are.
+/// Namespace of the ACME settings and the account Secret.
 pub(crate) const NAMESPACE: &str = "kube-system";
 
-/// As whom; `auth::bootstrap` has its role.
+/// The service account of this controller. `auth::bootstrap` defines its role.
 const USER: &str = "acme-controller";
 
-/// Field manager, as that of the controllers.
+/// Field manager, the same as for the other controllers.
 const MANAGER: &str = "kube-controller-manager";
 
-/// How often all is looked at although nothing changed.
+/// Resync interval.
 const PERIOD: Duration = Duration::from_secs(600);
 
-/// Certificates asked for at once, and in one run.
+/// Maximum concurrent orders. `PER_RUN` is the maximum per reconciliation.
 const AT_ONCE: usize = 4;
 const PER_RUN: usize = 16;
 
-/// Wait after a first failure; doubled with each. Let's Encrypt lets five an hour fail for one host.
+/// Initial backoff, doubled after each failure. Let's Encrypt allows five failures per host and hour.
 const PAUSE: Duration = Duration::from_secs(15 * 60);
 
-/// Where the authority was not reached, which nobody counts.
+/// Initial backoff if the CA was not reached, which does not count against its rate limits.
 const PAUSE_UNHEARD: Duration = Duration::from_secs(60);
 
-/// Where it says that it was asked too often.
+/// Initial backoff after a rate limit error.
 const PAUSE_LIMITED: Duration = Duration::from_secs(3600);
 
-/// Longest wait.
+/// Maximum backoff.
 const PAUSE_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// How the host treats [`Acme`]. Each order ends in time by itself.
+/// Supervision settings for [`Acme`]. Each order has its own timeout.
 pub(crate) fn rules() -> Rules<()> {
     Rules { name: "acme", deadline: Duration::from_secs(20 * 60), resync: Some((PERIOD, vec![()])) }
 }
 
-/// The settings' place.
+/// The watch scope of the settings ConfigMap.
 pub(crate) fn scope() -> Scope {
     Scope { prefix: object::key(&CONFIG_MAP, NAMESPACE, NAME), index: None }
 }
 
-/// Why there is no certificate.
+/// The reason why a certificate could not be issued.
 #[derive(Debug, thiserror::Error)]
 #[error("{words}")]
 struct Trouble {
     words: String,
-    /// How long to wait after the first such.
+    /// Backoff after the first failure of this kind.
     pause: Duration,
 }
 
@@ -88,15 +90,15 @@ impl Trouble {
     }
 }
 
-/// See the file's head.
+/// The ACME certificate controller.
 pub(crate) struct Acme {
     context: Arc<Context>,
     tries: Mutex<Tries>,
-    /// Begun with the first run.
+    /// Created on first use.
     events: OnceLock<Recorder>,
 }
 
-/// What failed, for as long as it is asked for likewise.
+/// Failed orders, remembered until the request or the settings change.
 #[derive(Default)]
 struct Tries {
     settings: Settings,
@@ -109,11 +111,11 @@ struct Failed {
     next: Instant,
 }
 
-/// A certificate that is to be had.
+/// A certificate to order.
 struct Order {
     secret: Name,
     wish: Wish,
-    /// The Secret as it is, where it is there.
+    /// The current Secret, if it exists.
     known: Option<Value>,
 }
 
@@ -158,7 +160,7 @@ impl Acme {
         Ok(next.map_or(Next::Done, Next::After))
     }
 
-    /// What is to be had now, and how long until there is more.
+    /// Returns the orders that are due now, and the time until the next one is due.
     fn due(&self, view: &View, settings: &Settings) -> (Vec<Order>, Option<Duration>) {
         let wanted = self.context.wanted.borrow().clone();
         let mut tries = self.tries.lock();
@@ -185,7 +187,7 @@ impl Acme {
         (orders, next)
     }
 
-    /// Has one; tells how long until it is to be looked at again.
+    /// Obtains and stores one certificate. Returns the delay until it should be checked again.
     async fn have(
         &self,
         client: &Client,
@@ -205,7 +207,7 @@ impl Acme {
         match had.await {
             Err(trouble) => self.failed(secret, wish, &trouble),
             Ok(()) => {
-                info!(namespace = secret.namespace, secret = secret.name, "an authority gave a certificate");
+                info!(namespace = secret.namespace, secret = secret.name, "ACME certificate issued");
                 self.tries.lock().failed.remove(&secret);
                 let words = format!("Secret {} has a certificate for {}", secret.name, listed(&wish));
                 wish.about.iter().for_each(|about| self.tell(about, "Normal", "CertificateIssued", words.clone()));
@@ -214,14 +216,15 @@ impl Acme {
         }
     }
 
-    /// Tells whoever asked, and waits ever longer.
+    /// Records a warning Event on the requesting objects and returns the exponential backoff.
     fn failed(&self, secret: Name, wish: Wish, trouble: &Trouble) -> Duration {
         let times = self.tries.lock().failed.get(&secret).map_or(0, |failed| failed.times);
         let wait = trouble.pause.saturating_mul(2_u32.saturating_pow(times)).min(PAUSE_MAX);
-        warn!(error = %trouble, namespace = secret.namespace, secret = secret.name, "no certificate, next try in {wait:?}");
+        warn!(error = %trouble, namespace = secret.namespace, secret = secret.name, "failed to obtain a certificate; retrying in {wait:?}");
         let minutes = wait.as_secs().div_ceil(60);
         let words = format!(
-            "no certificate for {}: {trouble}. Next try in {minutes} min, or once the annotation {} was taken off and put on again",
+            "no certificate for {}: {trouble}. Retrying in {minutes} min; to retry now, remove and re-add the \
+             annotation {}",
             listed(&wish),
             acme::ANNOTATION
         );
@@ -250,12 +253,12 @@ impl Acme {
     }
 }
 
-/// Hosts as a message has them.
+/// Formats the requested hosts for a message.
 fn listed(wish: &Wish) -> String {
     wish.hosts.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
 }
 
-/// Puts a certificate into its Secret, unless somebody else has changed or made that meanwhile.
+/// Writes a certificate to its Secret. Fails if the Secret was created or changed concurrently.
 async fn write(
     client: &Client,
     settings: &Settings,
@@ -276,7 +279,7 @@ async fn write(
             client.create(&SECRET, &secret.namespace, &made).await
         }
     };
-    written.map(drop).map_err(|error| Trouble::new(format!("Secret {} was not written: {error}", secret.name)))
+    written.map(drop).map_err(|error| Trouble::new(format!("failed to write Secret {}: {error}", secret.name)))
 }
 
 impl Work for Acme {

@@ -1,5 +1,7 @@
-//! Gives HorizontalPodAutoscalers their figures, and their targets the sizes that follow. Runs on the leader. Main type: [`Autoscaler`];
-//! decided by [`controllers::horizontal_pod_autoscaler`]. Spec: <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/>.
+//! Runs the HorizontalPodAutoscaler controller on the leader: fetches metrics and scales the targets.
+//! `controllers::horizontal_pod_autoscaler` computes the replica counts.
+//!
+//! See <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/>.
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -31,60 +33,61 @@ use crate::context::Context;
 use crate::context::events::Leader;
 use supervisor::{Error, Next, Rules, Work};
 
-/// As whom: the controller of Kubernetes that does this, with its rights.
+/// The service account of the upstream controller, whose permissions apply.
 const ACCOUNT: (&str, &str) = ("kube-system", "horizontal-pod-autoscaler");
 
-/// Field manager, as that of the controllers.
+/// Field manager, the same as for the other controllers.
 const MANAGER: &str = "kube-controller-manager";
 
-/// Between two decisions about one autoscaler.
+/// Sync period of each autoscaler.
 const PERIOD: Duration = Duration::from_secs(15);
 
-/// Autoscalers that are decided on at once: whoever tells their figures may take seconds.
+/// Autoscalers reconciled concurrently. A metrics API may take seconds to respond.
 const AT_ONCE: usize = 8;
 
-/// How often a size is written that others change meanwhile.
+/// Attempts to update the scale subresource on conflict.
 const TRIES: usize = 5;
 
-/// What all nodes use: asked for when an autoscaler is new, so that its first decision goes by a whole period.
+/// Queried when an autoscaler is new, to make all nodes sample their usage. Its first decision then covers one full
+/// period.
 const USAGE: &str = "/apis/metrics.k8s.io/v1beta1/pods?fieldSelector=metadata.name%3D-";
 
-/// How the host treats [`Autoscaler`].
+/// Supervision settings for [`Autoscaler`].
 pub(crate) fn rules() -> Rules<()> {
     Rules { name: "horizontal-pod-autoscaler", deadline: Duration::from_secs(600), resync: None }
 }
 
-/// Where they are.
+/// The watch scope of HorizontalPodAutoscalers.
 pub(crate) fn scope() -> Scope {
     Scope { prefix: object::prefix(&HORIZONTAL_POD_AUTOSCALER, ""), index: None }
 }
 
-/// See the file's head.
+/// The HorizontalPodAutoscaler actor.
 pub(crate) struct Autoscaler {
     context: Arc<Context>,
     known: Mutex<Known>,
-    /// Begun with the first run that has something to tell.
+    /// Created on first use.
     events: OnceLock<Recorder>,
 }
 
-/// What is remembered in one term.
+/// State that is kept for one Raft term.
 #[derive(Default)]
 struct Known {
     term: u64,
     all: HashMap<Key, Own>,
 }
 
-/// What is remembered of one autoscaler.
+/// State of one autoscaler.
 struct Own {
-    /// Tells it from others of its name.
+    /// Distinguishes it from earlier objects of the same name.
     created: Revision,
     due: Instant,
     memory: Memory,
-    /// Which pods it was for when it was last looked at.
+    /// The target's pod selector at the last reconciliation.
     selector: Labels,
 }
 
-/// What one run goes by.
+/// Inputs of one reconciliation.
 struct Run {
     client: Client,
     catalog: Arc<Catalog>,
@@ -92,7 +95,6 @@ struct Run {
 }
 
 impl Autoscaler {
-    /// Acts for the node of this context.
     pub(crate) fn new(context: Arc<Context>) -> Self {
         Self { context, known: Mutex::default(), events: OnceLock::new() }
     }
@@ -102,21 +104,21 @@ impl Autoscaler {
             *self.known.lock() = Known::default();
             return Ok(Next::Done);
         };
-        let serving = self.context.api.borrow().clone().ok_or("the API server does not run yet")?;
+        let serving = self.context.api.borrow().clone().ok_or("the API server is not running yet")?;
         let user = User::service_account(ACCOUNT.0, ACCOUNT.1, "");
         let client = serving.server.client().of(user, MANAGER).fenced(term);
         let catalog = serving.server.catalog().borrow().clone();
         let run = Run { client, catalog, view: self.context.view().await? };
         let (due, is_new) = self.due(term, &run.view);
         if is_new {
-            // What was used until now says nothing of the period that begins.
+            // Start a new sampling window, so that earlier usage does not count in the first period.
             drop(run.client.read(USAGE).await);
         }
         let run = &run;
         let each = |record: Arc<Record>| async move {
             let one = AssertUnwindSafe(self.one(run, &record)).catch_unwind().await;
             if one.is_err() {
-                error!(autoscaler = %record.key, "deciding on its size caused a panic");
+                error!(autoscaler = %record.key, "panic while reconciling a HorizontalPodAutoscaler");
             }
         };
         stream::iter(due).for_each_concurrent(AT_ONCE, each).await;
@@ -124,7 +126,7 @@ impl Autoscaler {
         Ok(next.map_or(Next::Done, |due| Next::After(due.saturating_duration_since(Instant::now()))))
     }
 
-    /// Those whose time has come, and whether others are new.
+    /// Returns the autoscalers that are due, and whether any autoscaler is new.
     fn due(&self, term: u64, view: &View) -> (Vec<Arc<Record>>, bool) {
         let (now, mut is_new, mut due) = (Instant::now(), false, Vec::new());
         let mut known = self.known.lock();
@@ -162,19 +164,19 @@ impl Autoscaler {
         if autoscaler.get("status") != Some(&outcome.status) {
             let mut changed = autoscaler.clone();
             changed["status"] = outcome.status.clone();
-            // The status is nobody else's: what became of the rest meanwhile does not matter.
+            // No other writer owns the status, so concurrent changes to the object do not matter.
             meta::set_resource_version(&mut changed, "");
             if let Err(error) = run.client.update(&HORIZONTAL_POD_AUTOSCALER, "status", &changed).await {
-                debug!(%error, autoscaler = %record.key, "its status was not written");
+                debug!(%error, autoscaler = %record.key, "failed to update HorizontalPodAutoscaler status");
             }
         }
         outcome.events(&autoscaler).for_each(|event| self.tell(event));
     }
 
-    /// Brings its target to the size that is right.
+    /// Scales the autoscaler's target to the desired replica count.
     ///
     /// # Errors
-    /// Why the target has no size.
+    /// Fails if the target's scale subresource cannot be read.
     async fn scale(&self, run: &Run, record: &Record, one: &Value, outcome: &mut Outcome) -> Result<(), String> {
         let (namespace, name) = (meta::namespace(one), text(one, "/spec/scaleTargetRef/name"));
         let kind = decider::target(&run.catalog, one)?;
@@ -205,7 +207,7 @@ impl Autoscaler {
         Ok(())
     }
 
-    /// All autoscalers of a namespace that are for any of these pods, this one among them.
+    /// Returns all autoscalers in the namespace that select any of `pods`, including this one.
     fn rivals(&self, record: &Record, selector: Labels, pods: &[Object]) -> Vec<(String, String)> {
         let mut known = self.known.lock();
         if let Some(own) = known.all.get_mut(&record.key) {
@@ -233,14 +235,14 @@ impl Autoscaler {
     }
 }
 
-/// Pods of a namespace that a selector means.
+/// Returns the pods in `namespace` that match `selector`.
 fn pods(view: &View, namespace: &str, selector: &Labels) -> Vec<Object> {
     let prefix = object::prefix(&POD, namespace);
     let wanted = view.range(&prefix, None).filter(|record| selector.matches(&record.labels));
     wanted.map(|record| Arc::new(object::decode(record))).collect()
 }
 
-/// What is told of each metric.
+/// Fetches each metric of the autoscaler.
 async fn answers(run: &Run, autoscaler: &Value, scale: &Value) -> Vec<Result<Value, String>> {
     let (namespace, selector) = (meta::namespace(autoscaler), text(scale, "/status/selector"));
     let about = Question { namespace, selector, catalog: &run.catalog };

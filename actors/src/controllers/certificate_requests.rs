@@ -1,8 +1,8 @@
-//! Signs the certificates that were approved, for the signers of Kubernetes itself, and forgets old requests. Runs on the leader. Main type:
-//! [`CertificateRequests`]. Spec:
-//! <https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/#kubernetes-signers>.
+//! Signs approved CertificateSigningRequests for the built-in signers and deletes old requests. Runs on the leader.
 //!
-//! Kubelets of Mesh need none of this: their certificates come with their membership.
+//! Mesh's kubelets do not use it: they get their certificates through cluster membership.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/#kubernetes-signers>.
 
 mod serving;
 
@@ -30,24 +30,24 @@ use crate::context::Context;
 use crate::pki::secrets::{CERTIFICATE_VALIDITY, Secrets, pem};
 use supervisor::{Error, Next, Rules, Work};
 
-/// As whom: the controller of Kubernetes that does this, with its rights.
+/// The service account of the upstream controller, whose permissions apply.
 const ACCOUNT: (&str, &str) = ("kube-system", "certificate-controller");
 
-/// Field manager, as that of the controllers.
+/// Field manager, the same as for the other controllers.
 const MANAGER: &str = "kube-controller-manager";
 
-/// How often old requests are looked for.
+/// Interval between scans for old requests.
 const PERIOD: Duration = Duration::from_secs(600);
 
-/// How the host treats [`CertificateRequests`]. Each write waits for one commit.
+/// Supervision settings for [`CertificateRequests`]. Each write waits for one commit.
 pub(crate) fn rules() -> Rules<()> {
     Rules { name: "certificate-requests", deadline: Duration::from_secs(120), resync: Some((PERIOD, vec![()])) }
 }
 
-/// See the file's head.
+/// The CSR approver, signer and cleaner.
 pub(crate) struct CertificateRequests(pub(crate) Arc<Context>);
 
-/// Where they are.
+/// The watch scope of CertificateSigningRequests.
 pub(crate) fn scope() -> Scope {
     Scope { prefix: object::prefix(&CERTIFICATE_SIGNING_REQUEST, ""), index: None }
 }
@@ -60,7 +60,7 @@ impl CertificateRequests {
         let client = serving.server.client().of(User::service_account(ACCOUNT.0, ACCOUNT.1, ""), MANAGER).fenced(term);
         let mut failed = None;
         for one in view.range(&scope().prefix, None).map(|record| object::decode(record)) {
-            // One that cannot be dealt with holds up no others.
+            // A failing request must not block the others.
             if let Err(error) = self.deal(&view, &client, one).await {
                 failed = Some(error);
             }
@@ -81,14 +81,14 @@ impl CertificateRequests {
                 }
                 Ok((purpose, request))
             });
-            let key = self.0.cluster_key.borrow().clone().ok_or("this node holds no secrets of the cluster")?;
+            let key = self.0.cluster_key.borrow().clone().ok_or("this node does not hold the cluster key")?;
             answer(client, &Secrets::open(view, &key)?, one, wanted, now).await?;
         }
         Ok(())
     }
 }
 
-/// Approves it if who asked has the right.
+/// Approves the request if the requester has permission to create `subresource`.
 async fn approve(client: &Client, mut one: Value, right: &str, now: Timestamp) -> Result<(), Error> {
     let asked = json!({
         "group": CERTIFICATE_SIGNING_REQUEST.group, "resource": CERTIFICATE_SIGNING_REQUEST.plural, "subresource": right,
@@ -110,7 +110,7 @@ async fn approve(client: &Client, mut one: Value, right: &str, now: Timestamp) -
     Ok(())
 }
 
-/// Signs, or says why not.
+/// Signs the request, or sets its `Failed` condition.
 async fn answer(
     client: &Client,
     secrets: &Secrets,
@@ -127,7 +127,7 @@ async fn answer(
     match signed {
         Ok(certificate) => {
             one["status"]["certificate"] = STANDARD.encode(pem("CERTIFICATE", &certificate)).into();
-            info!(request = meta::name(&one), "a certificate was signed");
+            info!(request = meta::name(&one), "signed a certificate");
         }
         Err(why) => {
             let failed =
@@ -139,7 +139,7 @@ async fn answer(
     Ok(())
 }
 
-/// What is written into the certificate.
+/// Returns the certificate profile for a request.
 fn profile(purpose: Purpose, request: &Request) -> Profile {
     let name = request.name.clone();
     match purpose {

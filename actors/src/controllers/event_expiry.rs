@@ -1,7 +1,7 @@
-//! Removes events whose time has come, on the leader. Decided by [`controllers::expiry`]; run here.
+//! Deletes expired Events. Runs on the leader; [`controllers::expiry`] decides which are due.
 //!
-//! They go as with upstream's lease, which no admission sees: in transactions of many, each under the leader's term and only as long
-//! as nobody has written the event again. Watchers see them go.
+//! As with upstream's etcd leases, the deletions bypass admission. They are batched in transactions that are fenced by
+//! the leader's term and apply only if the Events are unchanged. Watchers see the deletions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,28 +18,29 @@ use store::{Event, Guard, Op, Scope, Storage, Watch};
 use crate::context::Context;
 use supervisor::{Error, Next, Rules, Work};
 
-/// Longest between two looks at what was written. The store keeps its newest changes for as long, or all is learned anew.
+/// Maximum interval between reads of the watch. The store must retain its recent changes for this long, or the actor
+/// relists.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// Between two transactions while there is more: a thousand events a second end, as many as a busy cluster writes. Faster, and a
-/// heap of old ones would push everything else out of the window from which watches start.
+/// Pause between transactions while more Events are due. This deletes about 1,000 Events per second, as many as a busy
+/// cluster writes. At a higher rate, a backlog would push all other changes out of the watch window.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Events learned between two chances for others to run.
+/// Events listed between yields to the runtime.
 const AT_ONCE: usize = 4096;
 
-/// How the host treats [`EventExpiry`].
+/// Returns the supervision settings for [`EventExpiry`].
 pub fn rules() -> Rules<()> {
     Rules { name: "event-expiry", deadline: Duration::from_secs(30), resync: Some((PERIOD, vec![()])) }
 }
 
-/// See the file's head.
+/// The actor that deletes Events after their TTL.
 pub struct EventExpiry {
     context: Arc<Context>,
     known: Mutex<Option<Known>>,
 }
 
-/// What a leader knows of events in its term.
+/// The leader's index of Events for one term.
 struct Known {
     term: u64,
     expiry: Expiry,
@@ -47,7 +48,7 @@ struct Known {
 }
 
 impl EventExpiry {
-    /// Acts for the node of this context.
+    /// Creates the actor.
     pub fn new(context: Arc<Context>) -> Self {
         Self { context, known: Mutex::default() }
     }
@@ -61,7 +62,7 @@ impl EventExpiry {
             None => self.learn(term).await?,
         };
         let now = clock::now();
-        // Whatever goes wrong from here on is forgotten with all that is known, and learned anew.
+        // After any error from here on, the index is dropped and the next run relists.
         while let Some(batch) = known.news.next().now_or_never() {
             batch.ok_or("the watch ended")??.iter().for_each(|event| known.note(event, now));
         }

@@ -1,4 +1,4 @@
-//! Carries out plans through the API pipeline, where authorization, admission and ownership see every write.
+//! Executes plans through the API pipeline, so that authorization, admission and field ownership apply to every write.
 
 use api::kinds::secret::SECRET;
 use api::meta;
@@ -12,37 +12,37 @@ use crate::context::Context;
 use crate::controllers::local_volumes;
 use node_api::events::{self, Recorder};
 
-/// Writes of one plan under way at once: they share commits, and leave room for other writers.
+/// Concurrent writes per plan. They share commits but leave capacity for other writers.
 const AT_ONCE: usize = 16;
 
-/// An action that was not carried out.
+/// A failed action.
 #[derive(Debug, thiserror::Error)]
 #[error("{what}: {source}")]
 pub(super) struct Failure {
     what: String,
-    /// An object or data was to be made or removed, and not just told of.
+    /// Whether the action creates or deletes an object or volume data.
     whole: bool,
     source: ApiError,
 }
 
 impl Failure {
-    /// Whether the write may still happen.
+    /// Returns whether the write may still take effect.
     pub(super) fn is_unknown(&self) -> bool {
         self.source.code() >= 500
     }
 
-    /// Whether the object is another than the one the plan was made for: worth a new plan at once.
+    /// Returns whether the object changed since the plan was made, so that a new plan should be made right away.
     pub(super) fn is_conflict(&self) -> bool {
         self.source.code() == 409
     }
 
-    /// Why an object could not be made or removed, in the API's words.
+    /// Returns the API error message if the action was a create or delete.
     pub(super) fn refused(&self) -> Option<String> {
         self.whole.then(|| self.source.to_string())
     }
 }
 
-/// By whom and in whose name actions are carried out.
+/// The client and event recorder with which actions are executed.
 #[derive(Clone, Copy)]
 pub(super) struct Executor<'a> {
     pub(super) context: &'a Context,
@@ -50,10 +50,10 @@ pub(super) struct Executor<'a> {
     pub(super) events: &'a Recorder,
 }
 
-/// Carries out all actions; tells of one that failed: an unknown outcome before others, a conflict after them.
+/// Executes all actions.
 ///
 /// # Errors
-/// [`Failure`].
+/// Returns one failure. An unknown outcome has the highest priority and a conflict the lowest.
 pub(super) async fn all(executor: Executor<'_>, actions: Vec<Action>) -> Result<(), Failure> {
     let under_way = stream::iter(actions).map(|action| one(executor, action));
     let ended: Vec<Result<(), Failure>> = under_way.buffer_unordered(AT_ONCE).collect().await;
@@ -61,7 +61,7 @@ pub(super) async fn all(executor: Executor<'_>, actions: Vec<Action>) -> Result<
     failures.max_by_key(|failure| (failure.is_unknown(), !failure.is_conflict())).map_or(Ok(()), Err)
 }
 
-/// One action, and what comes after it.
+/// Executes one action and its follow-up action.
 async fn one(executor: Executor<'_>, action: Action) -> Result<(), Failure> {
     let (first, second) = action.parted();
     single(executor, first).await?;
@@ -87,13 +87,13 @@ async fn single(executor: Executor<'_>, action: Action) -> Result<(), Failure> {
             tell(executor, event);
             Ok(())
         }
-        // Parted before: nothing comes after what comes after.
+        // Already split by the caller. Follow-up actions do not nest.
         Action::Then(..) => Ok(()),
     };
     done.map_err(|source| Failure { what, whole, source })
 }
 
-/// This answer is as good as success.
+/// Treats an error with status `code` as success.
 fn but(code: u16, answer: Result<Value, ApiError>) -> Result<(), ApiError> {
     match answer {
         Err(error) if error.code() != code => Err(error),
@@ -136,7 +136,7 @@ async fn delete(
     but(404, client.delete(target.kind, &target.namespace, &target.name, &options).await)
 }
 
-/// Whether it happened is not known where it failed: it is asked for again.
+/// Removes a local volume's data. After a failure the outcome is unknown, so the removal is retried.
 async fn remove_data(context: &Context, node: &str, handle: &str) -> Result<(), ApiError> {
     let removed = local_volumes::remove(context, node, handle).await;
     removed.map_err(|error| ApiError::unavailable(error.to_string()))
@@ -144,16 +144,16 @@ async fn remove_data(context: &Context, node: &str, handle: &str) -> Result<(), 
 
 async fn sign(executor: Executor<'_>, mut secret: Value) -> Result<(), ApiError> {
     let serving = executor.context.api.borrow().clone();
-    let serving = serving.ok_or_else(|| ApiError::unavailable("the API server does not run yet"))?;
+    let serving = serving.ok_or_else(|| ApiError::unavailable("the API server is not running yet"))?;
     secret["stringData"]["token"] = serving.server.secret_token(&secret)?.into();
     executor.client.update(&SECRET, "", &secret).await.map(drop)
 }
 
-/// News are worth no second try: what they tell of has happened.
+/// Records an Event on a best-effort basis.
 fn tell(executor: Executor<'_>, event: Event) {
     let Event { about, component, severity, reason, message } = event;
     let involved = events::involved(&about);
-    // Not the plan's time: its news would share a name.
+    // Use the current time. With the plan's time, its Events would all get the same name.
     let (reason, at) = (reason.to_owned(), clock::now());
     executor.events.record(events::Event { involved, component, kind: severity, reason, action: "", message, at });
 }

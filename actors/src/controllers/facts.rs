@@ -1,4 +1,4 @@
-//! Facts about the cluster that deciders see beside objects, and what wakes them when those change.
+//! Cluster state that reconcilers read besides API objects, and the loop that enqueues keys when it changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ use crate::context::feed::dns_addresses;
 use crate::pki::secrets::Secrets;
 use supervisor::Error;
 
-/// The facts as this node knows them. What is not known yet is empty: keys come again when it is.
+/// Returns the cluster state as this node sees it. Unknown parts are empty; their keys are enqueued again once they are
+/// known.
 pub(super) fn of(view: &View, context: &Context) -> Cluster {
     let key = context.cluster_key.borrow().clone();
     let secrets = key.and_then(|key| Secrets::open(view, &key).ok());
@@ -43,23 +44,23 @@ fn before(past: Duration) -> Timestamp {
     clock::now().checked_sub(past).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
-/// Wakes what facts concern, now and whenever they change, until the watch breaks; or until there are other authorities, which
-/// concern every namespace.
+/// Enqueues the affected keys now and whenever the cluster state changes. Returns if the watch fails, or if the CAs
+/// change, which affects every namespace.
 pub(super) async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<(), Error> {
     let (mut liveness, mut paths) = (context.liveness.live(), context.paths.subscribe());
     let mut without_api = context.liveness.api_access.marked.subscribe();
     let view = context.view().await?;
     let mut members = context.raft.watch(Scope { prefix: "mesh/".into(), index: None }, view.revision())?;
     let mut newest = view.revision();
-    // The secrets may open only once this node has the next cluster key.
+    // The secrets may become readable only once this node has the next cluster key.
     let mut key = context.cluster_key.subscribe();
     let (mut before, mut authorities) = (Arc::new(Cluster::default()), None);
     loop {
-        // Watches are told before views: what is woken must not read the past.
+        // Watches are notified before views are updated, so wait for the revision to avoid a stale read.
         let view = context.raft.read(Freshness::AtLeast(newest)).await?;
         let term = context.leading();
         let now = Arc::new(of(&view, context));
-        // Before this ends: the next round may wake keys before it follows facts again.
+        // Cache it before returning: the next round may enqueue keys before it runs this loop again.
         queues.objects.note(term, &view, now.clone());
         if authorities.replace(now.root_ca_pem.clone()).is_some_and(|known| known != now.root_ca_pem) {
             return Ok(());
@@ -82,7 +83,7 @@ pub(super) async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<()
     }
 }
 
-/// The facts, but of members only those that are not as before, and those that are none any more.
+/// Returns `now` with only the members that were added, changed or removed.
 fn news(before: &Cluster, now: &Cluster) -> Cluster {
     let (former, present) = (by_id(before), by_id(now));
     let new = present.iter().filter(|(id, member)| former.get(*id) != Some(member));
@@ -114,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_members_that_came_changed_or_went_are_news() {
+    fn diff_contains_only_changed_members() {
         let member =
             |id: &str, name: &str| Member { id: id.into(), name: name.into(), api_addresses: Vec::new(), silent: None };
         let cluster = |members: &[Member]| Cluster { members: members.to_vec(), ..Cluster::default() };
@@ -122,6 +123,6 @@ mod tests {
         let now = cluster(&[member("1", "stays"), member("2", "new"), member("4", "comes")]);
         let told = news(&before, &now);
         assert_eq!(told.members.iter().map(|member| &*member.name).collect::<Vec<_>>(), ["new", "comes", "goes"]);
-        assert_eq!(news(&Cluster::default(), &now).members, now.members, "at first all are");
+        assert_eq!(news(&Cluster::default(), &now).members, now.members, "initially all members are new");
     }
 }

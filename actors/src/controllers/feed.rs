@@ -1,4 +1,4 @@
-//! Fills the controllers' queues while this node leads: the keys of what changes, and behind them all there are. Main type: [`Feed`].
+//! Fills the controllers' queues while this node is the leader: first the keys of changed objects, then all other keys.
 
 use std::cell::OnceCell;
 use std::collections::HashMap;
@@ -23,27 +23,27 @@ use super::{Queues, facts, resync};
 use crate::context::Context;
 use supervisor::{Error, Next, Rules, Urgency, Work};
 
-/// Wait before a feed that broke off starts anew.
+/// Delay before restarting a failed feed.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// How often it is looked whether the feed is as it should be, although nobody asked.
+/// Interval for checking that the feed task is running.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// How the host treats a [`Feed`].
+/// Returns the supervision settings for [`Feed`].
 pub fn feed_rules() -> Rules<()> {
     Rules { name: "controllers", deadline: Duration::from_secs(10), resync: Some((PERIOD, vec![()])) }
 }
 
-/// See the file's head.
+/// The actor that watches the store and enqueues keys for the controllers.
 pub struct Feed {
     context: Arc<Context>,
     queues: Queues,
-    /// The term that is fed for, and the task that does.
+    /// The current Raft term and its feed task.
     feeding: Mutex<Option<(u64, JoinSet<()>)>>,
 }
 
 impl Feed {
-    /// Feeds these queues while the node of this context leads.
+    /// Creates an actor that fills `queues` while this node is the leader.
     pub fn new(context: Arc<Context>, queues: Queues) -> Self {
         Self { context, queues, feeding: Mutex::default() }
     }
@@ -57,7 +57,7 @@ impl Feed {
         };
         let fed = feeding.as_mut().is_some_and(|(fed, task)| *fed == term && task.try_join_next().is_none());
         if !fed {
-            info!(term, "controllers run here");
+            info!(term, "starting controllers on this node");
             let mut task = JoinSet::new();
             task.spawn_on(feed(self.context.clone(), self.queues.clone()), &crate::context::threads::bulk());
             *feeding = Some((term, task));
@@ -76,7 +76,7 @@ impl Work for Feed {
 
 async fn feed(context: Arc<Context>, queues: Queues) {
     loop {
-        // What controllers decide is written through it.
+        // Controllers write through the API server, so wait for it.
         if context.api.subscribe().wait_for(Option::is_some).await.is_err() {
             return;
         }
@@ -86,16 +86,18 @@ async fn feed(context: Arc<Context>, queues: Queues) {
             ended = facts::follow(&context, &queues) => ended,
         };
         if let Err(error) = ended {
-            debug!(%error, "feed of the controllers broke off, next try in {PAUSE:?}");
+            debug!(%error, "controller feed failed; retrying in {PAUSE:?}");
             tokio::time::sleep(PAUSE).await;
         }
     }
 }
 
-/// What changes, until a watch breaks; and beside it all that is there. That takes long in a large cluster, and no watch waits so long.
+/// Enqueues changes until a watch fails. The initial resync runs concurrently, because in a large cluster it takes
+/// longer than a watch can wait.
 async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<(), Error> {
-    let mut catalogs = context.api.borrow().as_ref().ok_or("the API server ended")?.server.catalog();
-    // By the beginning of their keys. One that is defined no more stays: the end of its last objects may be on its way.
+    let mut catalogs = context.api.borrow().as_ref().ok_or("the API server stopped")?.server.catalog();
+    // Kinds by key prefix. A kind whose definition was deleted stays, because the deletions of its last objects may
+    // still arrive.
     let (mut kinds, mut news, mut walks) = (HashMap::new(), SelectAll::new(), JoinSet::new());
     loop {
         let catalog = catalogs.borrow_and_update().clone();
@@ -107,7 +109,7 @@ async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<(), Error> {
             news.push(batches.map(move |batch| (prefix.clone(), batch)).boxed());
         }
         walks.spawn(resync::at_once(context.clone(), queues.clone(), added));
-        // Until definitions change.
+        // Runs until the catalog changes.
         loop {
             tokio::select! {
                 next = news.next() => {
@@ -115,7 +117,7 @@ async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<(), Error> {
                     tell_batch(context, queues, &catalog, kinds[&prefix], &batch?).await?;
                 }
                 Some(walked) = walks.join_next() => walked??,
-                changed = catalogs.changed() => break changed.map_err(|_| "the API server ended")?,
+                changed = catalogs.changed() => break changed.map_err(|_| "the API server stopped")?,
             }
         }
     }
@@ -129,7 +131,7 @@ async fn tell_batch(
     batch: &[Arc<Event>],
 ) -> Result<(), Error> {
     let Some(first) = batch.first() else { return Ok(()) };
-    // Watches are told before views: what is woken must not read the past.
+    // Watches are notified before views are updated, so wait for the revision to avoid a stale read.
     let view = context.raft.read(Freshness::AtLeast(first.revision)).await?;
     for event in batch {
         let change = [event.old.as_deref(), event.new.as_deref()];
@@ -139,7 +141,7 @@ async fn tell_batch(
 }
 
 impl Queues {
-    /// Wakes the keys that a change concerns.
+    /// Enqueues the keys that a change affects.
     pub(super) fn tell(
         &self,
         view: &View,
@@ -150,7 +152,7 @@ impl Queues {
     ) {
         let Some(subject) = new.or(old) else { return };
         let Some(key) = api::key::parse(&subject.key) else { return };
-        // Before the new one takes its place there.
+        // Look up the old object before the new one replaces it in the cache.
         let former = old.and_then(|old| self.objects.known(old)).map_or_else(OnceCell::new, OnceCell::from);
         let change = Changed { kind, key, old, new, objects: &self.objects, catalog, former, view };
         for (controller, handle) in &self.rows {
@@ -162,12 +164,12 @@ impl Queues {
     }
 }
 
-/// An object that a controller cannot bear is skipped, so that it holds up no other.
+/// Maps a change to keys. A panic skips only this change, so that it does not block other objects.
 fn keys(watch: &Watch, change: &Changed<'_>, controller: &str) -> Vec<controllers::Key> {
     let mut keys = Vec::new();
     let told = catch_unwind(AssertUnwindSafe(|| (watch.keys)(change, &mut keys)));
     if told.is_err() {
-        error!(controller, kind = change.kind.kind, key = ?change.key, "change skipped: the controller panicked over it");
+        error!(controller, kind = change.kind.kind, key = ?change.key, "skipping a change because the controller panicked on it");
     }
     keys
 }

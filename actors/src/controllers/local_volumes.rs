@@ -1,7 +1,7 @@
-//! Data of volumes that are folders of a node, `<dataDir>/volumes/<handle>`, removed once their claims are gone. Main functions:
-//! [`remove`], which asks the node that has it, and [`serve`], which answers. The rule: `docs/adr/035-volumes-are-folders-of-a-node.md`.
+//! Deletes the data of local volumes, `<dataDir>/volumes/<handle>`, once their claims are gone (ADR 035). [`remove`]
+//! sends the request to the volume's node, and [`serve`] handles it.
 //!
-//! Only voters may ask, as only they carry out what controllers decide.
+//! Only voters may send the request, because only they run the controllers.
 
 use std::time::Duration;
 
@@ -18,37 +18,37 @@ use kubelet_agent::{
 };
 use supervisor::Error;
 
-/// Largest question, in bytes: a handle is the name of a folder.
+/// Maximum request size, in bytes. A handle is a directory name.
 const QUESTION_LIMIT: usize = 4 << 10;
 
-/// Largest answer, in bytes: an error in a sentence.
+/// Maximum response size, in bytes. It holds at most an error message.
 const ANSWER_LIMIT: usize = 4 << 10;
 
-/// How long a node may take. What is not removed by then goes on, and is asked for again.
+/// Request timeout. A removal that takes longer continues on the node, and the request is retried.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A question; JSON, whose fields may grow.
+/// The request. Sent as JSON, which may gain fields.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Question {
-    /// Name of the folder.
+    /// The volume's directory name.
     handle: String,
 }
 
-/// An answer; JSON, whose fields may grow.
+/// The response. Sent as JSON, which may gain fields.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Answer {
-    /// Why it is still there.
+    /// Why the volume was not removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
 }
 
-/// Has a node remove a volume and all that is in it. That it is gone counts as done, and so does that the node is no member
-/// any more: nobody will ask for what it kept.
+/// Tells a node to delete a volume and its contents. Succeeds if the volume is already gone or the node is no longer a
+/// member.
 ///
 /// # Errors
-/// Where the node does not answer, or its disk refuses.
+/// Fails if the node does not respond or cannot delete the data.
 pub async fn remove(context: &Context, node: &str, handle: &str) -> Result<(), Error> {
     let Some(member) = context.peers.load().iter().find(|peer| peer.name == node).map(|peer| peer.id) else {
         return Ok(());
@@ -57,7 +57,7 @@ pub async fn remove(context: &Context, node: &str, handle: &str) -> Result<(), E
         return remove_here(context, handle).await;
     }
     let answer =
-        timeout(TIMEOUT, ask(context, member, handle)).await.map_err(|_| format!("{node} did not answer"))??;
+        timeout(TIMEOUT, ask(context, member, handle)).await.map_err(|_| format!("{node} did not respond"))??;
     answer.error.map_or(Ok(()), |error| Err(error.into()))
 }
 
@@ -65,14 +65,14 @@ async fn ask(context: &Context, node: NodeId, handle: &str) -> Result<Answer, Er
     let mut channel = context.endpoint.open(node, Protocol::Rpc, REMOVE_VOLUME).await?;
     channel.send(&serde_json::to_vec(&Question { handle: handle.to_owned() })?).await?;
     channel.finish().await?;
-    let answer = channel.receive_within(ANSWER_LIMIT).await?.ok_or("it hung up")?;
+    let answer = channel.receive_within(ANSWER_LIMIT).await?.ok_or("the node closed the stream")?;
     Ok(serde_json::from_slice(&answer)?)
 }
 
-/// Answers a voter.
+/// Handles a voter's removal request.
 ///
 /// # Errors
-/// Where the question is none, or the channel breaks.
+/// Fails if the request is malformed or the channel fails.
 pub async fn serve(context: &Context, mut channel: Channel) -> Result<(), Error> {
     let question = channel.receive_within(QUESTION_LIMIT).await?.unwrap_or_default();
     let Question { handle } = serde_json::from_slice(&question)?;
@@ -83,7 +83,7 @@ pub async fn serve(context: &Context, mut channel: Channel) -> Result<(), Error>
 
 async fn remove_here(context: &Context, handle: &str) -> Result<(), Error> {
     if !is_plain(handle) {
-        return Err(format!("{handle:?} is no volume of this node").into());
+        return Err(format!("{handle:?} is not a volume of this node").into());
     }
     let path = Places::within(&context.config.data_dir, &context.config.pod_logs).volumes.join(handle);
     blocking(move || kept::remove(&path)).await?;
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_stored_forms_are_read_and_new_fields_do_no_harm() {
+    fn parses_stored_messages_and_ignores_new_fields() {
         let question = Question { handle: "pvc-1".into() };
         assert_eq!(serde_json::to_string(&question).unwrap(), r#"{"handle":"pvc-1"}"#);
         assert_eq!(serde_json::from_str::<Question>(r#"{"handle":"pvc-1","more":1}"#).unwrap(), question);

@@ -1,7 +1,8 @@
-//! Asks for the keys of all objects although nothing changed: when a node begins to lead ([`at_once`]), and now and then, which repairs whatever was
-//! lost ([`periodically`]).
+//! Enqueues the keys of all objects, both when a node becomes the leader ([`immediately`]) and periodically to repair
+//! missed updates ([`periodically`]).
 //!
-//! They are the queues' backlog: a large cluster has work for minutes here, and neither a new Deployment nor the endpoints of a dead machine wait for that.
+//! These keys have backlog priority. In a large cluster they take minutes, and must not delay a new Deployment or the
+//! endpoints of a failed node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,21 +16,21 @@ use tokio::time::sleep;
 use super::{Queues, facts, snapshot};
 use crate::context::Context;
 
-/// From the end of one walk over all objects to the beginning of the next.
+/// Interval between the end of one resync and the start of the next.
 const PERIOD: Duration = Duration::from_secs(600);
 
-/// Objects of one step.
+/// Objects per step.
 const STEP: usize = 64;
 
-/// The pause after a step where nobody waits for it: 100,000 objects take five minutes.
+/// Pause after each step of a periodic resync. 100,000 objects take five minutes.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// All there is of these kinds, as quickly as it goes.
+/// Enqueues all objects of `kinds` without pausing.
 pub(super) async fn at_once(context: Arc<Context>, queues: Queues, kinds: Vec<&'static Kind>) -> Result<(), Error> {
     tell_all(&context, &queues, kinds, Duration::ZERO).await
 }
 
-/// Until there is no view to be had.
+/// Resyncs every [`PERIOD`] until reading the store fails.
 pub(super) async fn periodically(context: &Context, queues: &Queues) -> Result<(), Error> {
     loop {
         sleep(PERIOD).await;
@@ -39,7 +40,7 @@ pub(super) async fn periodically(context: &Context, queues: &Queues) -> Result<(
     }
 }
 
-/// Each object as if it had just been created.
+/// Enqueues each object as if it had just been created.
 async fn tell_all(context: &Context, queues: &Queues, kinds: Vec<&'static Kind>, pause: Duration) -> Result<(), Error> {
     for kind in kinds {
         let catalog = snapshot::catalog(context);
@@ -49,7 +50,8 @@ async fn tell_all(context: &Context, queues: &Queues, kinds: Vec<&'static Kind>,
     Ok(())
 }
 
-/// Each step has the newest view: none is held meanwhile, and nothing is told that is gone.
+/// Visits the records under `prefix`. Each step takes a new view, so no view is held during a pause and deleted objects
+/// are skipped.
 async fn walk<F: Future<Output = Result<View, Error>>>(
     prefix: &str,
     pause: Duration,
@@ -85,7 +87,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn all_that_is_still_there_is_told_once_and_a_step_at_a_time() {
+    async fn walk_visits_remaining_records_once_in_steps() {
         let (state, key) = (RefCell::<State>::default(), |at: usize| object::key(&NODE, "", &format!("n{at:03}")));
         write(&state, (0..2 * STEP + 2).map(|at| object::put(&NODE, key(at), &json!({}))).collect());
         let (began, mut told) = (Instant::now(), Vec::new());
@@ -96,7 +98,7 @@ mod tests {
             }
         };
         let newest = || std::future::ready(Ok(state.borrow().view()));
-        walk(&object::prefix(&NODE, ""), PAUSE, newest, tell).await.expect("there are views");
+        walk(&object::prefix(&NODE, ""), PAUSE, newest, tell).await.expect("views are available");
         let keys = (0..2 * STEP + 2).filter(|at| *at != STEP).map(key);
         let times = (0..).flat_map(|step| [PAUSE * step; STEP]);
         assert_eq!(told, keys.zip(times).collect::<Vec<_>>());

@@ -1,4 +1,5 @@
-//! Runs one controller over its keys: settles what is unknown, reads, decides, acts. Main type: [`Runner`].
+//! Runs one controller. For each key it resolves writes with an unknown outcome, reads a snapshot, computes a plan and
+//! executes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -23,34 +24,35 @@ use supervisor::{Error, Next, Work};
 /// Namespace of the controllers' ServiceAccounts.
 const ACCOUNTS: &str = "kube-system";
 
-/// Wait before a plan is made anew because what it saw has changed: long enough for the change to be seen.
+/// Delay before replanning after a conflict, long enough for the conflicting write to become visible.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(10);
 
-/// A decision that takes longer is about many objects, each of whose changes asks for another one.
+/// A reconciliation that takes longer than this involves many objects, and each change to them triggers another one.
 const LONG: Duration = Duration::from_millis(1);
 
-/// After a long one the key rests for so many times as long, and the changes of that time are decided on together: a Deployment of some
-/// thousand pods does not keep a core busy while they start.
+/// After a slow reconciliation the key cools down for this many times as long, which batches the changes in between.
+/// This keeps a Deployment of thousands of pods from occupying a core while they start.
 const REST: u32 = 10;
 
-/// It also rests for so many times as long as carrying it out took, up to this: what is written of many objects is told to every node.
+/// Upper bound of the extra cooldown proportional to a plan's execution time. Writes about many objects are sent to
+/// every node.
 const REST_AFTER_WRITES: Duration = Duration::from_millis(300);
 
-/// Independent keys that are worked on at a time: their writes share the disks' syncs.
+/// Independent keys reconciled concurrently, so that their writes share disk syncs.
 const WORKERS: usize = 8;
 
-/// See the file's head.
+/// The actor that runs one controller.
 pub(super) struct Runner {
     controller: &'static Controller,
     context: Arc<Context>,
     objects: Arc<Decoded>,
     /// Keys with a write whose outcome is unknown.
     unsettled: Mutex<BTreeSet<Key>>,
-    /// Why the last plan of a key was not carried out, in the API's words.
+    /// The API error that rejected each key's last plan.
     refused: Mutex<BTreeMap<Key, String>>,
-    /// Keys whose last decision took long, and until when they rest.
+    /// Keys whose last reconciliation was slow, with the end of their cooldown.
     resting: Mutex<BTreeMap<Key, Instant>>,
-    /// Begun with the first run.
+    /// Created on first use.
     events: OnceLock<Recorder>,
 }
 
@@ -79,7 +81,7 @@ impl Runner {
         }
         let client = self.client(term)?;
         self.settle(&key, term).await?;
-        // Writes return only once this node has applied them, so any view from now on holds those of the last run.
+        // Writes return only after this node has applied them, so this view includes the writes of the last run.
         let view = self.context.view().await?;
         let (now, began) = (clock::now(), Instant::now());
         let Plan { actions, wake_at } = self.decide(view, &key, now);
@@ -96,7 +98,7 @@ impl Runner {
     }
 
     fn client(&self, term: u64) -> Result<Client, Error> {
-        let serving = self.context.api.borrow().clone().ok_or("the API server does not run yet")?;
+        let serving = self.context.api.borrow().clone().ok_or("the API server is not running yet")?;
         Ok(serving.server.client().of(self.user(), MANAGER).fenced(term))
     }
 
@@ -109,7 +111,8 @@ impl Runner {
         self.events.get_or_init(|| Recorder::counted(sink(), ""))
     }
 
-    /// A barrier through the log: once it is applied, an earlier write of ours is too, or never will be.
+    /// Writes a barrier to the Raft log. Once it is applied, any earlier write of this node has been applied or never
+    /// will be.
     async fn settle(&self, key: &Key, term: u64) -> Result<(), Error> {
         if self.unsettled.lock().contains(key) {
             self.context.write(vec![Guard::Term(term)], Vec::new()).await?;
@@ -130,7 +133,7 @@ impl Runner {
         plan
     }
 
-    /// How long this key has to wait for its turn, if it has.
+    /// Returns the remaining cooldown of a key, if any.
     fn rest(&self, key: &Key) -> Option<Duration> {
         let mut resting = self.resting.lock();
         let rest = resting.get(key)?.checked_duration_since(Instant::now()).filter(|rest| !rest.is_zero());

@@ -1,4 +1,4 @@
-//! Stored records as deciders see them. Main types: [`Snapshot`] and [`Changed`].
+//! Presents stored records to reconcilers, as a [`Snapshot`] or an [`ObjectChange`].
 
 use std::cell::OnceCell;
 use std::sync::Arc;
@@ -15,20 +15,20 @@ use store::{Recent, Record, Revision, View};
 use super::facts;
 use crate::context::Context;
 
-/// How long what was decoded stays although nobody looks at it.
+/// How long an unused object stays in the cache.
 const KEPT_FOR: Duration = Duration::from_secs(10);
 
-/// Facts about the cluster, and what they hold for.
+/// Cached cluster state and the conditions under which it is valid.
 #[derive(Clone, Debug)]
 struct Facts {
-    /// Who led in another one heard other members.
+    /// The leader's term. Reachability observed in another term may be out of date.
     term: Option<u64>,
-    /// Of the view that they were read of.
+    /// Revision of the view that it was read from.
     revision: Revision,
     cluster: Arc<Cluster>,
 }
 
-/// What was decoded and looked at lately.
+/// Cache of recently decoded objects and of the cluster state.
 #[derive(Debug)]
 pub(crate) struct Decoded {
     objects: Mutex<Recent<store::Key, (Revision, Object)>>,
@@ -36,17 +36,18 @@ pub(crate) struct Decoded {
 }
 
 impl Decoded {
-    /// With room for objects of so many stored bytes; decoded they take some five times as much.
+    /// Creates a cache for objects of up to `capacity` stored bytes in total. Decoded objects take about five times as
+    /// much memory.
     pub(crate) fn new(room: usize) -> Self {
         Self { objects: Mutex::new(Recent::new(room, KEPT_FOR)), facts: Mutex::default() }
     }
 
-    /// Notes facts that were read of a view in this term.
+    /// Caches the cluster state read from `view` in `term`.
     pub(super) fn note(&self, term: Option<u64>, view: &View, cluster: Arc<Cluster>) {
         *self.facts.lock() = Some(Facts { term, revision: view.revision(), cluster });
     }
 
-    /// Those that were noted, unless there are other members now.
+    /// Returns the cached cluster state, or recomputes it if the term or the members have changed.
     fn facts(&self, view: &View, context: &Context) -> Arc<Cluster> {
         let known = self.facts.lock().clone().filter(|facts| {
             let members = facts.cluster.members.len();
@@ -61,7 +62,7 @@ impl Decoded {
         self.known(record).unwrap_or_else(|| self.decode(record))
     }
 
-    /// A record's object, if it was decoded lately.
+    /// Returns a record's object if it is cached.
     pub(super) fn known(&self, record: &Record) -> Option<Object> {
         let (at, object) = self.objects.lock().get(Instant::now(), &record.key)?;
         (at == record.modified).then_some(object)
@@ -74,7 +75,7 @@ impl Decoded {
         object
     }
 
-    /// Forgets what nobody looked at lately; to be called now and then.
+    /// Evicts unused objects. Call it periodically.
     pub(super) fn pass(&self) {
         self.objects.lock().pass(Instant::now());
     }
@@ -154,7 +155,7 @@ impl controllers::View for Snapshot<'_> {
     }
 }
 
-/// What this node's API server serves.
+/// Returns the catalog of kinds that this node's API server serves.
 pub(super) fn catalog(context: &Context) -> Arc<Catalog> {
     let serving = context.api.borrow();
     serving.as_ref().map_or_else(Catalog::built_in, |serving| serving.server.catalog().borrow().clone())
@@ -169,7 +170,7 @@ pub(super) struct Changed<'a> {
     pub(super) objects: &'a Decoded,
     pub(super) catalog: &'a Catalog,
     pub(super) former: OnceCell<Object>,
-    /// Holds the change, and perhaps later ones.
+    /// Includes the change, and possibly later ones.
     pub(super) view: &'a View,
 }
 

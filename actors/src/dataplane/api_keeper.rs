@@ -1,5 +1,6 @@
-//! Keeps the API's listening socket for the control process, and accepts at it while that one does not: each connection is relayed to a voter.
-//! Where there is no other voter, clients wait in the socket's queue until the control process is back. Main type: [`ApiKeeper`].
+//! Holds the API listening socket for the control process. While the control process does not accept connections, the
+//! data plane accepts them and relays each to a voter. If there is no other voter, clients wait in the listen backlog
+//! until the control process is back.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,51 +19,52 @@ use tracing::{debug, info, warn};
 use super::relay::{Relay, carry};
 use super::successor;
 
-/// How long clients of the only voter wait for its control process: a restart with a large state. Then they are refused.
+/// How long clients of a single voter wait for its control process, enough for a restart with a large state. After
+/// that, connections are refused.
 const RETURN_LIMIT: Duration = Duration::from_secs(60);
 
-/// Connections relayed at once; each takes two descriptors. More wait in the queue.
+/// Maximum concurrent relayed connections. Each takes two file descriptors. Further clients wait in the backlog.
 const RELAYS: usize = 4096;
 
-/// Pause after the system could not accept (out of descriptors, say).
+/// Delay after a failed `accept`, for example when out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long relayed connections may take to be handed on when this process ends: each has a few bytes under way.
+/// Timeout for handing over relayed connections at shutdown. Each has only a few bytes in flight.
 const HAND_ON_LIMIT: Duration = Duration::from_secs(3);
 
-/// What the control process said last.
+/// The latest state received from the control process.
 #[derive(Clone, Debug, Default)]
 struct Told {
     /// The API's listening socket.
     socket: Option<Arc<std::net::TcpListener>>,
-    /// Where other nodes serve the API themselves.
+    /// API addresses of the other voters.
     voters: Arc<[SocketAddr]>,
-    /// The control process that is there.
+    /// The connected control process.
     control: Option<Arc<Handover>>,
-    /// It accepts by itself.
+    /// Whether the control process accepts connections itself.
     accepts: bool,
 }
 
-/// See the file's head.
+/// The data plane's side of the shared API listening socket.
 #[derive(Debug, Default)]
 pub(super) struct ApiKeeper {
     told: watch::Sender<Told>,
     relay: Relay,
     relayed: TaskTracker,
-    /// Held by whoever uses the socket, so that it is known when it is closed.
+    /// Held while the socket is in use, so that a close can be confirmed.
     using: Mutex<()>,
-    /// Ends it all.
+    /// Cancelled at shutdown.
     leave: CancellationToken,
 }
 
 impl ApiKeeper {
-    /// Hears the control process, one after the other.
+    /// Accepts connections from successive control processes.
     pub(super) async fn hear(self: Arc<Self>, mut listener: HandoverListener) {
         loop {
             match listener.accept().await {
                 Ok(link) => drop(tokio::spawn(self.clone().serve(Arc::new(link)))),
                 Err(error) => {
-                    warn!(%error, "the control process was not heard");
+                    warn!(%error, "failed to accept a connection from the control process");
                     sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -71,9 +73,9 @@ impl ApiKeeper {
 
     async fn serve(self: Arc<Self>, link: Arc<Handover>) {
         if let Err(error) = self.listen_to(&link).await {
-            debug!(%error, "the control process said something strange");
+            debug!(%error, "the handover connection to the control process failed");
         }
-        // Another one may be there already.
+        // Another control process may already have connected.
         self.told.send_if_modified(|told| {
             let was_it = told.control.as_ref().is_some_and(|control| Arc::ptr_eq(control, &link));
             if was_it {
@@ -84,7 +86,7 @@ impl ApiKeeper {
     }
 
     async fn listen_to(self: &Arc<Self>, link: &Arc<Handover>) -> io::Result<()> {
-        // While it starts it does not accept yet.
+        // A starting control process does not accept connections yet.
         self.told.send_modify(|told| (told.control, told.accepts) = (Some(link.clone()), false));
         let kept = self.told.borrow().socket.clone();
         match &kept {
@@ -114,12 +116,12 @@ impl ApiKeeper {
         Ok(())
     }
 
-    /// Wakes whoever follows where that was news.
+    /// Applies a change, and notifies subscribers if it returns `Some`.
     fn note(&self, change: impl FnOnce(&mut Told) -> Option<()>) {
         self.told.send_if_modified(|told| change(told).is_some());
     }
 
-    /// Goes on with a connection that was relayed elsewhere until now.
+    /// Resumes a connection that a previous data plane was relaying.
     fn go_on(self: &Arc<Self>, sockets: Vec<OwnedFd>) -> io::Result<()> {
         let Ok([client, voter]) = <[OwnedFd; 2]>::try_from(sockets) else { return Ok(()) };
         let open = |socket: OwnedFd| TcpStream::from_std(socket.into());
@@ -128,7 +130,7 @@ impl ApiKeeper {
         Ok(())
     }
 
-    /// Accepts whenever the control process does not, until the end.
+    /// Accepts connections whenever the control process does not, until shutdown.
     pub(super) async fn run(self: Arc<Self>) {
         tokio::select! {
             () = self.follow() => {}
@@ -146,7 +148,7 @@ impl ApiKeeper {
             let socket = told.socket.filter(|_| !told.accepts);
             let relayed = std::mem::replace(&mut relays, socket.is_some() && !told.voters.is_empty());
             if relays && !relayed {
-                info!(voters = told.voters.len(), "clients of the API are relayed to voters");
+                info!(voters = told.voters.len(), "relaying API clients to voters");
             }
             let ended = match socket {
                 None => {
@@ -167,7 +169,7 @@ impl ApiKeeper {
                     never = self.accept(&socket, &told.voters, &places) => match never {
                         Ok(never) => match never {},
                         Err(error) => {
-                            warn!(%error, "clients of the API are not accepted");
+                            warn!(%error, "failed to accept an API connection");
                             sleep(ACCEPT_PAUSE).await;
                             Ok(())
                         }
@@ -181,14 +183,14 @@ impl ApiKeeper {
         }
     }
 
-    /// Closes the socket while the control process that would follow binds the port itself.
+    /// Closes the socket if the next control process will bind the port itself.
     async fn make_way(&self) {
         let mut changes = self.told.subscribe();
         let awaited = |told: &Told| told.control.is_none() && told.socket.is_some();
         while changes.wait_for(awaited).await.is_ok() {
             tokio::select! {
                 () = successor::binds_itself() => {
-                    info!("the program that is installed binds the API's port itself: it is free");
+                    info!("releasing the API port, because the installed binary binds it itself");
                     self.told.send_modify(|told| told.socket = None);
                 }
                 _ = changes.wait_for(|told| !awaited(told)) => {}
@@ -196,14 +198,14 @@ impl ApiKeeper {
         }
     }
 
-    /// The only voter's control process does not come back: its clients are to know.
+    /// Closes the socket so that clients fail quickly when the only voter's control process does not return.
     fn give_up(&self) {
         let gone = self.told.send_if_modified(|told| {
             let is_gone = told.control.is_none();
             told.socket.take_if(|_| is_gone).is_some()
         });
         if gone {
-            warn!("clients of the API are refused: the control process did not come back within {RETURN_LIMIT:?}");
+            warn!("refusing API connections: the control process did not return within {RETURN_LIMIT:?}");
         }
     }
 
@@ -213,7 +215,7 @@ impl ApiKeeper {
         voters: &Arc<[SocketAddr]>,
         places: &Arc<Semaphore>,
     ) -> io::Result<std::convert::Infallible> {
-        // Known to this process's poll only while it accepts, or every client would wake it.
+        // Register the socket with the event loop only while accepting. Otherwise every client would wake this process.
         let listener = TcpListener::from_std(socket.try_clone()?)?;
         loop {
             let place = places.clone().acquire_owned().await.map_err(io::Error::other)?;
@@ -223,7 +225,7 @@ impl ApiKeeper {
                 let _ = client.set_nodelay(true);
                 match keeper.relay.connect(&mut client, &voters, RETURN_LIMIT).await {
                     Ok(voter) => keeper.carry(client, voter).await,
-                    Err(error) => debug!(%error, "a client of the API was not relayed"),
+                    Err(error) => debug!(%error, "failed to relay an API connection"),
                 }
                 drop(place);
             });
@@ -236,16 +238,16 @@ impl ApiKeeper {
         if let (Ok(()), true, Some(control)) = (&carried, self.leave.is_cancelled(), control)
             && let Err(error) = control.send(Note::Relay, &[&client, &voter]).await
         {
-            debug!(%error, "a relayed connection was cut");
+            debug!(%error, "failed to hand over a relayed connection");
         }
     }
 
-    /// Hands what is relayed to the control process, which gives it to the data plane that follows.
+    /// Hands the relayed connections to the control process, which passes them to the next data plane.
     pub(super) async fn end(&self) {
         self.leave.cancel();
         self.relayed.close();
         if timeout(HAND_ON_LIMIT, self.relayed.wait()).await.is_err() {
-            info!(connections = self.relayed.len(), "relayed connections are cut");
+            info!(connections = self.relayed.len(), "closing relayed connections that were not handed over in time");
         }
     }
 }

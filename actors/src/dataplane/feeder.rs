@@ -1,5 +1,5 @@
-//! The control process's side: keeps a data plane running and tells it the node, its peers and the Services, now and
-//! with every change. Main type: [`Feeder`].
+//! The control process's side of the data plane link. It keeps a data plane running and sends it the node, its peers
+//! and the Services, in full at first and then incrementally.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -33,19 +33,20 @@ use node_api::informer::{Changes, Key};
 use node_api::{Api, Face, Informer, Object};
 use supervisor::{Error, Next, Rules, Work};
 
-/// After so long at most all is told anew: repairs whatever was lost. Nodes that started together do not do so together.
+/// Maximum interval between full resyncs, which repair missed updates. It is jittered, so nodes that started together
+/// do not resync together.
 const RETELL: Duration = Duration::from_secs(1200);
 
-/// How long the orders of one change may take: the data plane reads them as they come.
+/// Timeout for sending the messages of one change. The data plane reads them as they arrive.
 const ORDER_LIMIT: Duration = Duration::from_secs(10);
 
-/// How the host treats [`Feeder`].
+/// Returns the supervision settings for [`Feeder`].
 pub fn rules() -> Rules<()> {
     let resync = Some((Duration::from_secs(30), vec![()]));
     Rules { name: "dataplane", deadline: RETELL + Duration::from_secs(60), resync }
 }
 
-/// What changed while the data plane is fed.
+/// A change to send to the data plane.
 enum News<'a> {
     Members,
     Routes,
@@ -53,21 +54,21 @@ enum News<'a> {
     Policies(Vec<Order>),
 }
 
-/// See the file's head.
+/// The actor that starts the data plane and keeps its state up to date.
 pub struct Feeder {
     context: Arc<Context>,
     collections: [(ObjectKind, Informer); 4],
     policies: PolicySource,
-    /// Tells people of this node.
+    /// Records Events on this Node.
     events: Recorder,
-    /// Largest packet of a pod.
+    /// MTU of pod interfaces.
     mtu: u16,
-    /// Why there is no data plane, as last told.
+    /// The last logged reason why no data plane is running.
     trouble: Mutex<Option<String>>,
 }
 
 impl Feeder {
-    /// Feeds the data plane of this context's node, whose pods are this kubelet's. Within a tokio runtime.
+    /// Creates the actor, reading this node's pods from `kubelet`. Must be called within a Tokio runtime.
     pub fn new(context: Arc<Context>, api: &Api, kubelet: Arc<KubeletContext>) -> Self {
         let some = |kind: &'static Kind, which: &[_]| Informer::start(api.of(Face::Proxy), kind, "", which);
         let collections = [
@@ -87,7 +88,7 @@ impl Feeder {
         Settings { data_dir: config.data_dir.clone(), state_dir: config.state_dir.clone() }
     }
 
-    /// One connection, from greeting to retelling.
+    /// Runs one connection until it fails or a full resync is due.
     async fn feed(&self) -> Result<Next, Error> {
         let mut members = self.context.feed.subscribe();
         members.wait_for(Option::is_some).await?;
@@ -104,16 +105,16 @@ impl Feeder {
         ended.map(|()| Next::After(Duration::ZERO))
     }
 
-    /// A person hears once of what keeps failing.
+    /// Logs a launch error unless it is the same as the last one.
     fn tell_trouble(&self, error: Option<&LaunchError>) {
         let words = error.map(|error| crate::errors::words(error));
         let news = std::mem::replace(&mut *self.trouble.lock(), words.clone()) != words;
         if let (true, Some(error)) = (news, words) {
-            warn!(error, "there is no data plane: pods of other nodes and Services are not reached, trying on");
+            warn!(error, "the data plane is not running, so Services and pods on other nodes are unreachable; retrying");
         }
     }
 
-    /// Takes the paths that the data plane tells of.
+    /// Handles the data plane's reports about peer paths and ports.
     async fn hear(&self, mut reports: LinkReports) -> Result<(), Error> {
         while let Some(report) = reports.next().await? {
             match report {
@@ -125,10 +126,10 @@ impl Feeder {
                 _ => {}
             }
         }
-        Err("the data plane ended the connection".into())
+        Err("the data plane closed the connection".into())
     }
 
-    /// Requests from outside cannot come here, where somebody else has their port.
+    /// Records a warning Event for each ingress port that could not be bound.
     fn tell_ports(&self, refused: &[(u16, String)]) {
         for (port, why) in refused {
             let message = format!("Ingresses and Gateways are not served at port {port} of this node: {why}");
@@ -150,7 +151,7 @@ impl Feeder {
         if let Some(routes) = &routed {
             tell_routes(orders, routes).await?;
         }
-        info!("the data plane knows all Services");
+        info!("sent all Services to the data plane");
         let mut policies = self.policies.tell();
         policies.set_dns(known.as_deref().map(dns).unwrap_or_default());
         loop {
@@ -190,7 +191,7 @@ impl Feeder {
         }
     }
 
-    /// Tells what is news to a data plane that was told a feed before; returns the one that it knows now.
+    /// Sends the membership changes since `sent`, and returns the feed that the data plane now has.
     async fn tell_members(
         &self,
         orders: &mut LinkOrders,
@@ -207,7 +208,7 @@ impl Feeder {
         Ok(Some(feed))
     }
 
-    /// Tells every object, and returns what will change of them.
+    /// Sends all objects, and returns subscriptions to their later changes.
     async fn tell_all(&self, orders: &mut LinkOrders, feed: Option<&Feed>) -> Result<[Changes; 4], Error> {
         for (_, informer) in &self.collections {
             informer.wait_synced().await;
@@ -228,11 +229,11 @@ impl Feeder {
             ObjectKind::EndpointSlice => Some(trimmed(found, true)),
             ObjectKind::Pod => host_ports(found.value()).map(|ports| ports.write()),
             ObjectKind::Excluded => Some(Vec::new()),
-            // No object: see `pools`.
+            // Not an API object; see `pools`.
             ObjectKind::Pools => None,
-            // They are compiled, not read.
+            // Produced by the policy compiler.
             ObjectKind::PodRules | ObjectKind::PolicyMember => None,
-            // Told by themselves.
+            // Sent separately.
             ObjectKind::Route | ObjectKind::Certificate | ObjectKind::ClusterPolicy => None,
         });
         let (namespace, name) = key;
@@ -265,28 +266,28 @@ async fn send_all(orders: &mut LinkOrders, all: impl IntoIterator<Item = Order>)
     Ok(timeout(ORDER_LIMIT, orders.send(all)).await??)
 }
 
-/// The addresses of load balancers, which the feed has.
+/// Builds the message with the load balancer address pools from the membership feed.
 fn pools(feed: Option<&Feed>) -> Order {
     let pools = Pools::new(feed.map(|feed| feed.pools.clone()).unwrap_or_default());
     let object = ObjectRef { kind: ObjectKind::Pools, namespace: String::new(), name: String::new() };
     Order::Object { object, json: (!pools.is_empty()).then(|| pools.write()) }
 }
 
-/// Where the cluster's names are answered.
+/// Returns the cluster DNS addresses.
 pub(crate) fn dns(feed: &Feed) -> Vec<IpAddr> {
     feed.cluster.as_ref().map(dns_addresses).unwrap_or_default()
 }
 
-/// Tells all routes and certificates: what is not among them is gone.
+/// Sends all routes and certificates. The data plane deletes any others.
 async fn tell_routes(orders: &mut LinkOrders, routes: &Published) -> Result<(), Error> {
     send(orders, Order::BeginOf(ObjectKind::ROUTES.to_vec())).await?;
     send_all(orders, changed_routes(&Published::new(), routes)).await?;
     send(orders, Order::Synced).await
 }
 
-/// From one state of the routes to the next.
+/// Returns the messages that update the routes from `old` to `new`.
 fn changed_routes(old: &Published, new: &Published) -> Vec<Order> {
-    // Policies are compiled first.
+    // Policies are sent separately, after compilation.
     let all = changes(old, new).filter(|(object, _)| ObjectKind::ROUTES.contains(&object.kind));
     let all = all.map(|(object, json)| (object.clone(), json.map(|json| json.to_vec())));
     all.map(|(object, json)| Order::Object { object, json }).collect()
@@ -302,10 +303,10 @@ fn peer(member: &Member) -> PeerFacts {
     }
 }
 
-/// Without what tells of writers and tools, which voters of the release before send along. Addresses that a Service claims for itself are
-/// served where they are allowed only.
+/// Serializes an object without managed fields and annotations, which voters of the previous release include. Keeps a
+/// Service's `externalIPs` only if `external` is set.
 fn trimmed(object: &Object, external: bool) -> Vec<u8> {
-    // Voters write the names of fields without escapes. One that stands elsewhere only costs time.
+    // Voters write field names without escapes. A false positive only costs time.
     let may_have = |field: &str| object.json().contains(field);
     let claims = !external && may_have("externalIPs");
     if !claims && !may_have("managedFields") && !may_have("annotations") {

@@ -1,12 +1,12 @@
-//! What a pod wants of its node's ports. Main function: [`host_ports`].
+//! Extracts a pod's host ports.
 
 use api::kinds::read::{is_true, items, text};
 use api::meta;
 use net_pod::services::{HostPort, HostPorts, Protocol};
 use serde_json::Value;
 
-/// Of a pod that runs; `None` where it wants nothing. One that has the node's own network has no addresses here: nothing leads to it, and
-/// nobody else is to listen there.
+/// Returns the host ports of a running pod, or `None` if it has none. A host-network pod is returned without addresses:
+/// nothing is forwarded to it, but its ports are reserved.
 pub(super) fn host_ports(pod: &Value) -> Option<HostPorts> {
     let is_over = ["Succeeded", "Failed"].contains(&text(pod, "/status/phase"));
     let sidecar = |container: &&Value| text(container, "/restartPolicy") == "Always";
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_pods_that_run_and_ask_have_ports() {
+    fn only_running_pods_have_host_ports() {
         let ports = json!([{ "containerPort": 80, "hostPort": 8080, "hostIP": "127.0.0.1", "protocol": "UDP" }, { "containerPort": 81 }]);
         let pod = |phase: &str, host_network: bool| {
             json!({
@@ -53,7 +53,7 @@ mod tests {
         assert_eq!(
             host_ports(&pod("Running", true)).map(|found| found.addresses),
             Some(vec![]),
-            "the node's are not its own"
+            "a host-network pod has no addresses of its own"
         );
         assert!(host_ports(&json!({ "spec": { "containers": [{ "ports": [{ "containerPort": 1 }] }] } })).is_none());
     }

@@ -1,5 +1,5 @@
-//! Follows a connection of a pod through policies, Services and tunnels, and names what drops it. Decided by `way::follow`; the
-//! facts are gathered here, as the data plane gets them. Main function: [`inspect`].
+//! Traces a pod's connection through network policies, Services and the overlay, and reports what drops it. This module
+//! gathers the same inputs that the data plane receives; a submodule evaluates them.
 
 mod way;
 
@@ -22,19 +22,19 @@ use crate::kubelet;
 
 pub use way::{Inspected, Step, Way};
 
-/// How long the API may take to tell all.
+/// Timeout for listing each kind from the API.
 const GATHER_LIMIT: Duration = Duration::from_secs(10);
 
-/// A connection that a pod (`namespace/name`) opens to a pod, a Service or an address, as `what:port`, over this protocol.
+/// Traces a connection from a pod (`namespace/name`) to a pod, Service or address (`target:port`).
 ///
 /// # Errors
-/// Where nobody tells, and where one of them is not there: in words for who asks.
+/// Fails with a message for the user if the API is unavailable or either end does not exist.
 pub async fn inspect(context: &Arc<Context>, from: &str, to: &str, protocol: &str) -> Result<Inspected, Error> {
     let api = kubelet::api(context);
     let all = async |face: Face, kind: &'static Kind| {
         let informer = Informer::start(api.of(face), kind, "", &[]);
         let synced = timeout(GATHER_LIMIT, informer.wait_synced()).await;
-        synced.map(|()| informer.list()).map_err(|_| format!("no voter tells the {} of the cluster", kind.plural))
+        synced.map(|()| informer.list()).map_err(|_| format!("timed out listing the cluster's {} from the voters", kind.plural))
     };
     let (pods, namespaces, policies, services, slices) = tokio::try_join!(
         all(Face::Policies, &kinds::pod::POD),

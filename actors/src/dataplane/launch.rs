@@ -1,8 +1,9 @@
-//! Sees to it that a data plane of this build runs beside the control process, and connects to it.
+//! Ensures that a data plane of this build is running, and connects to it.
 //!
-//! It is this program again, in a session of its own, with a log of its own: what ends the control process does not end
-//! it. One of another build is asked to end by the one that follows it (`takeover.rs`); what it put into the kernel stays.
-//! Where somebody else starts the data plane (`packaging/mesh-dataplane.service`), it is his to start again, unless he does not.
+//! The data plane is the same executable, run in its own session with its own log, so it survives the control process.
+//! A data plane of another build is stopped by its successor (`takeover.rs`), and its kernel state stays in place. If a
+//! supervisor runs the data plane (`packaging/mesh-dataplane.service`), the control process starts one only if the
+//! supervisor does not.
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
@@ -19,62 +20,63 @@ use tracing::{info, warn};
 
 use super::{Settings, build};
 
-/// Name of its log in the data directory.
+/// Name of the data plane's log file in the data directory.
 pub const LOG: &str = "dataplane.log";
 
-/// In the state directory: says that somebody else starts the data plane.
+/// Marker file in the state directory, present if an external supervisor runs the data plane.
 pub const SUPERVISED: &str = "dataplane.supervised";
 
-/// Given to a data plane that the control process starts.
+/// Flag passed to a data plane that the control process starts.
 const BY_NODE: &str = "--by-node";
 
-/// A log of this size is put aside at the next start, in bytes: it says little, but for ever.
+/// A log larger than this many bytes is rotated at the next start. It grows slowly but without bound.
 const LOG_LIMIT: u64 = 16 << 20;
 
-/// How long it may take to answer, or to end.
+/// Timeout for the data plane to respond or to exit.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How long it may take to answer where it follows one of another build: until names are answered, and until that one has ended.
+/// Timeout for a new data plane to respond, which includes starting DNS and waiting for its predecessor to exit.
 const TAKEOVER_LIMIT: Duration = Duration::from_secs(30);
 
-/// Between two looks for the socket of one that is starting or ending; there is no event to wait for.
+/// Interval for polling the socket of a starting or exiting data plane. There is no event to wait for.
 pub(super) const LOOK_PERIOD: Duration = Duration::from_millis(20);
 
-/// What follows the name of a program whose file was replaced (proc(5), `/proc/pid/exe`).
+/// Suffix of the path of an executable that was replaced (proc(5), `/proc/pid/exe`).
 const REPLACED: &str = " (deleted)";
 
-/// Why there is no data plane to talk to.
+/// An error while starting or connecting to the data plane.
 #[derive(Debug, thiserror::Error)]
 pub enum LaunchError {
-    /// The one that is there cannot be talked to.
+    /// Communication with the running data plane failed.
     #[error(transparent)]
     Link(#[from] LinkError),
-    /// It could not be started.
+    /// The process could not be spawned.
     #[error("the data plane could not be started")]
     Start(#[source] io::Error),
-    /// It ended at once.
-    #[error("the data plane ended at once, {status}: see {}", log.display())]
+    /// The process exited during startup.
+    #[error("the data plane exited during startup, {status}: see {}", log.display())]
     Ended {
-        /// How.
+        /// The exit status.
         status: std::process::ExitStatus,
-        /// Its log.
+        /// Path of its log file.
         log: PathBuf,
     },
-    /// It does not end.
-    #[error("the data plane of build {0} does not end; kill it")]
+    /// The old data plane does not exit.
+    #[error("the data plane of build {0} does not exit; kill it")]
     Stuck(String),
 }
 
-/// Connects to the data plane; starts it where none runs, replaces one of another build.
+/// Connects to the data plane. Starts one if none is running, and replaces one of another build.
 ///
 /// # Errors
-/// [`LaunchError`].
+/// See [`LaunchError`].
 pub async fn connected(settings: &Settings) -> Result<Link, LaunchError> {
     match connect(&settings.state_dir, build()).await {
         Ok(link) if link.build == build() => return Ok(link),
-        // The new one ends it, once names are answered by both; where somebody else starts the new one, it has to end first.
+        // Normally the new data plane stops the old one once both serve DNS. Under a supervisor, the old one must exit
+        // first.
         Ok(link) => {
-            info!(theirs = link.build, ours = build(), "the data plane is of another build and is replaced");
+            info!(theirs = link.build, ours = build(), "replacing a data plane of another build");
             if supervised(settings) {
                 end(link, &settings.state_dir, false).await?;
             }
@@ -92,7 +94,7 @@ fn supervised(settings: &Settings) -> bool {
     settings.state_dir.join(SUPERVISED).exists()
 }
 
-/// The data plane that somebody else starts, if there is such a one and he starts it in time.
+/// Waits for the external supervisor, if there is one, to start the data plane.
 async fn started_again(settings: &Settings) -> Option<Link> {
     let supervised = supervised(settings);
     let deadline = Instant::now() + PATIENCE;
@@ -105,10 +107,10 @@ async fn started_again(settings: &Settings) -> Option<Link> {
     None
 }
 
-/// Asks a data plane to end and waits until it has.
+/// Asks a data plane to stop and waits until it has exited.
 ///
 /// # Errors
-/// [`LaunchError`].
+/// See [`LaunchError`].
 pub async fn end(mut link: Link, state_dir: &Path, remove: bool) -> Result<(), LaunchError> {
     let theirs = link.build.clone();
     link.send(Order::Stop { remove }).await?;
@@ -147,17 +149,17 @@ async fn start(settings: &Settings) -> Result<Link, LaunchError> {
         }
         sleep(LOOK_PERIOD).await;
     };
-    // Somebody has to take note of its end, or it would stay behind as a zombie.
+    // Reap the child so that it does not remain a zombie.
     tokio::spawn(async move {
         match child.wait().await {
-            Ok(status) => warn!(%status, "the data plane ended"),
-            Err(error) => warn!(%error, "the data plane is lost from sight"),
+            Ok(status) => warn!(%status, "the data plane exited"),
+            Err(error) => warn!(%error, "failed to wait for the data plane process"),
         }
     });
     Ok(link)
 }
 
-/// This program; where its file was replaced by a newer one, that.
+/// Returns the path of this executable, or of the file that has replaced it.
 pub(super) fn program() -> io::Result<PathBuf> {
     let path = std::env::current_exe()?;
     let name = path.as_os_str().to_string_lossy();

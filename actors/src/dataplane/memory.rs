@@ -1,4 +1,4 @@
-//! Writes down what the data plane knows, so that it can start with nobody to ask. Main type: `Memory`; main function: [`node`].
+//! Persists the data plane's state, so that it can start without a control process.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,23 +12,23 @@ use crate::home::{DISK_KEY, Home};
 use crate::proxy::knowledge::Knowledge;
 use supervisor::{Error, Next, Rules, Work};
 
-/// Least time between two writes: a rollout changes slices many times a second.
+/// Minimum interval between writes. A rollout changes EndpointSlices many times per second.
 const PACE: Duration = Duration::from_secs(2);
 
-/// How the host treats [`Memory`].
+/// Supervision settings for [`StateWriter`].
 pub(super) fn rules() -> Rules<()> {
     Rules { name: "memory", deadline: Duration::from_secs(60), resync: None }
 }
 
-/// See the file's head.
+/// The actor that writes the state file.
 pub(super) struct Memory {
     knowledge: Arc<Knowledge>,
     data_dir: PathBuf,
-    /// When, and which version.
+    /// Time and state version of the last write.
     written: Mutex<Option<(Instant, u64)>>,
 }
 
-/// The file, once the node has a key to seal it under.
+/// Returns the state file, once the node has a key to encrypt it with.
 pub(super) fn file(data_dir: &std::path::Path) -> Result<Option<KeptFile>, Error> {
     if !data_dir.exists() {
         return Ok(None);
@@ -36,7 +36,7 @@ pub(super) fn file(data_dir: &std::path::Path) -> Result<Option<KeptFile>, Error
     Ok(Home::open(data_dir)?.key(DISK_KEY)?.map(|key| KeptFile::new(data_dir, &key)))
 }
 
-/// What a data plane of this directory was told last of its node, whether one runs or not.
+/// Returns the node description last persisted in `data_dir`, whether or not a data plane is running.
 #[must_use]
 pub fn node(data_dir: &std::path::Path) -> Option<NodeFacts> {
     file(data_dir).ok()??.load().ok()??.node
@@ -49,7 +49,7 @@ impl Memory {
 
     async fn write(&self) -> Result<Next, Error> {
         let version = *self.knowledge.version.borrow();
-        // What was not told to the end would be taken for all after a restart.
+        // Do not persist a partial sync, which would be treated as complete after a restart.
         if version == 0 || !*self.knowledge.synced.borrow() {
             return Ok(Next::Done);
         }

@@ -1,8 +1,8 @@
-//! What the data plane is told of network policies. Decided by [`network_policy::Compiler`]; fed here. Main types: [`PolicySource`],
-//! which lives as long as the node, and [`Told`], which is what one connection to the data plane has heard.
+//! Feeds [`network_policy::Compiler`] and produces the policy messages for the data plane. [`PolicySource`] lives as
+//! long as the node, and each data plane connection has its own [`PolicySession`].
 //!
-//! Pods and namespaces of the cluster are followed only while there is a policy. A pod of this node counts from the moment it has
-//! its addresses, before anything runs in it.
+//! The cluster's pods and namespaces are watched only while a policy exists. A local pod is included as soon as it has
+//! addresses, before any of its containers starts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -22,36 +22,36 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::context::Published;
 
-/// Where policies look for the cluster's DNS, and the labels that they select it by: by custom, those of its pods. Here every node
-/// answers itself, and this stands for all of them.
+/// Namespace and name of a pseudo-pod that stands for cluster DNS. Policies conventionally select DNS pods by
+/// `DNS_LABEL`, but here every node serves DNS itself.
 const DNS: (&str, &str) = ("kube-system", "the cluster's DNS");
 const DNS_LABEL: (&str, &str) = ("k8s-app", "kube-dns");
 
-/// How long policies of administrators may take to be heard: a voter of an earlier release has none to tell.
+/// How long to wait for cluster-wide policies. A voter of an earlier release never sends any.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Its ports.
+/// Named ports of the DNS pseudo-pod.
 const DNS_PORTS: [(&str, Protocol); 2] = [("dns", Protocol::Udp), ("dns-tcp", Protocol::Tcp)];
 
-/// See the file's head.
+/// The informers from which network policies are compiled.
 pub(super) struct PolicySource {
     api: Api,
     kubelet: Arc<KubeletContext>,
     policies: Informer,
-    /// Policies of administrators are among it.
+    /// Includes the cluster-wide policies.
     published: watch::Receiver<Option<Arc<Published>>>,
-    /// While there are policies.
+    /// Present only while policies exist.
     around: Mutex<Option<Around>>,
 }
 
-/// Whom policies may mean.
+/// Informers for the objects that policies can select.
 #[derive(Clone)]
 struct Around {
     pods: Informer,
     namespaces: Informer,
 }
 
-/// See the file's head.
+/// The policy state of one data plane connection.
 pub(super) struct Told<'a> {
     source: &'a PolicySource,
     dns: Vec<IpAddr>,
@@ -60,23 +60,23 @@ pub(super) struct Told<'a> {
     /// Policies that may have changed.
     pending: BTreeSet<Key>,
     published: watch::Receiver<Option<Arc<Published>>>,
-    /// Until when those of administrators are waited for.
+    /// Deadline for receiving the cluster-wide policies.
     patience: Instant,
-    /// Those that the compiler knows.
+    /// The cluster-wide policies that the compiler has.
     cluster: BTreeMap<String, Arc<[u8]>>,
     following: Option<Following>,
-    /// Whether the whole was told.
+    /// Whether the initial full sync was sent.
     is_whole: bool,
 }
 
-/// What changes while there are policies.
+/// Change subscriptions that are active while policies exist.
 struct Following {
     around: Around,
     pods: Changes,
     namespaces: Changes,
     /// Pods bound to this node.
     bound: Changes,
-    /// Who has addresses on this node.
+    /// Notified when a local pod gains or loses addresses.
     attached: Option<watch::Receiver<u64>>,
     has_moved: bool,
     /// The pods of this node that have addresses.
@@ -84,7 +84,7 @@ struct Following {
 }
 
 impl PolicySource {
-    /// Follows policies from now on. Within a tokio runtime.
+    /// Starts watching NetworkPolicies. Must be called within a Tokio runtime.
     pub(super) fn new(
         api: &Api,
         kubelet: Arc<KubeletContext>,
@@ -100,7 +100,7 @@ impl PolicySource {
         }
     }
 
-    /// For a data plane that knows nothing yet.
+    /// Starts a session for a newly connected data plane.
     pub(super) fn tell(&self) -> Told<'_> {
         Told {
             source: self,
@@ -133,15 +133,15 @@ impl PolicySource {
 }
 
 impl Told<'_> {
-    /// Names are answered at these addresses. To be called before [`Told::next`], which sees it.
+    /// Sets the cluster DNS addresses. Takes effect in the next call of [`PolicySession::next`].
     pub(super) fn set_dns(&mut self, dns: Vec<IpAddr>) {
         self.dns = dns;
     }
 
-    /// What is to be told next; waits until there is something. It may be dropped while it waits: nothing is lost.
+    /// Waits for the next messages to send. This method is cancel safe.
     pub(super) async fn next(&mut self) -> Vec<Order> {
         self.source.policies.wait_synced().await;
-        // Without them it would let too much through for a moment.
+        // Without the cluster-wide policies, the rules would briefly allow too much.
         drop(timeout_at(self.patience, self.published.wait_for(Option::is_some)).await);
         loop {
             self.pending.extend(self.policies.take());
@@ -210,7 +210,7 @@ impl Told<'_> {
     async fn wait(&mut self) {
         let published = async {
             if self.published.changed().await.is_err() {
-                // The node ends.
+                // The node is shutting down.
                 std::future::pending::<()>().await;
             }
         };
@@ -245,7 +245,7 @@ impl Following {
         }
     }
 
-    /// Gives the compiler what changed since the last time.
+    /// Passes pending changes to the compiler.
     fn compile(&mut self, kubelet: &KubeletContext, compiler: &mut Compiler) {
         for (_, name) in self.namespaces.take() {
             compiler.set_namespace(&name, self.around.namespaces.get("", &name).as_deref());
@@ -261,10 +261,10 @@ impl Following {
         }
     }
 
-    /// Looks at this node's pods; returns those that are its own no more.
+    /// Updates the local pods, and returns those that are no longer local.
     fn compile_local(&mut self, kubelet: &KubeletContext, compiler: &mut Compiler) -> BTreeSet<Key> {
         let Some(network) = kubelet.network.borrow().clone() else { return BTreeSet::new() };
-        // Asked before they are read, so that none falls between.
+        // Subscribe before reading, so that no change is missed.
         self.attached.get_or_insert_with(|| network.changes());
         let attached: BTreeMap<String, Vec<IpAddr>> =
             network.attached().into_iter().map(|(uid, attachment)| (uid, attachment.addresses)).collect();
@@ -281,13 +281,13 @@ impl Following {
     }
 }
 
-/// Policies of administrators, by kind and name.
+/// Returns the cluster-wide policies, keyed by kind and name.
 pub(crate) fn cluster_policies(published: Option<&Published>) -> BTreeMap<String, Arc<[u8]>> {
     let all = published.into_iter().flatten().filter(|(object, _)| object.kind == ObjectKind::ClusterPolicy);
     all.map(|(object, json)| (object.name.clone(), json.clone())).collect()
 }
 
-/// The cluster's DNS, as if it were a pod.
+/// Returns the pseudo-pod for cluster DNS.
 pub(crate) fn cluster_dns(addresses: &[IpAddr]) -> (Key, Pod) {
     let port = |(name, protocol): (&str, Protocol)| NamedPort { name: name.to_owned(), protocol, number: 53 };
     let pod = Pod {
@@ -307,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_data_plane_reads_what_is_compiled() {
+    fn data_plane_parses_compiled_rules() {
         let mut compiler = Compiler::default();
         let addresses = ["10.42.0.2".parse().unwrap(), "fd42::2".parse().unwrap()];
         let pod = Pod { is_local: true, ..cluster_dns(&addresses).1 };

@@ -1,4 +1,4 @@
-//! The data plane's process, from start to stop. Main type: [`Process`].
+//! Starts and stops the data plane process.
 
 use std::fs::{File, OpenOptions};
 use std::io::ErrorKind;
@@ -27,7 +27,7 @@ use crate::proxy::services::Services;
 use supervisor::ActorSystem;
 use supervisor::Handle;
 
-/// A running data plane. Dropped, it ends; the kernel keeps what it was told.
+/// A running data plane. Dropping it stops it and leaves the kernel state in place.
 pub struct Process {
     knowledge: Arc<Knowledge>,
     end: watch::Receiver<Option<End>>,
@@ -47,12 +47,12 @@ impl std::fmt::Debug for Process {
 }
 
 impl Process {
-    /// Starts with what was remembered; hears the rest over the socket. One of another build that runs is followed: it is
-    /// asked to end. Where somebody else than the control process started it, it leaves a mark that says so: both would start
-    /// it again, and only one of them should.
+    /// Starts from the persisted state and receives updates over the socket. Takes over from a running data plane of
+    /// another build. Unless the control process started it (`by_node`), it writes a marker file, so that only the
+    /// supervisor restarts it.
     ///
     /// # Errors
-    /// `ProcessError`.
+    /// Returns a `ProcessError`.
     pub async fn start(
         system: &ActorSystem,
         settings: Settings,
@@ -64,7 +64,7 @@ impl Process {
         let ingress = Arc::new(Ingress::new(knowledge.clone()));
         let lock = takeover::lock(&settings, &dns, &ingress).await?;
         mark(&settings, by_node)?;
-        info!(remembered = knowledge.node().is_some(), build = super::build(), "the data plane starts");
+        info!(remembered = knowledge.node().is_some(), build = super::build(), "starting the data plane");
         let tunnels = Arc::new(Tunnels::new(knowledge.clone(), settings.data_dir.clone(), carriage));
         let parts =
             actors::Parts { knowledge: knowledge.clone(), data_dir: settings.data_dir.clone(), tunnels, dns, ingress };
@@ -79,7 +79,7 @@ impl Process {
         tasks.spawn(api.clone().run());
         tasks.spawn(async move {
             let error = server.run(listener).await;
-            warn!(%error, "no more orders are heard");
+            warn!(%error, "the data plane's control socket failed");
         });
         tasks.spawn(refresh_on(knowledge.version.subscribe(), actors.clone()));
         tasks.spawn(refresh_on(knowledge.synced.subscribe(), actors.clone()));
@@ -90,7 +90,7 @@ impl Process {
         Ok(Self { knowledge, end: ended, actors, tunnels, ingress, api, tasks, settings, _lock: lock })
     }
 
-    /// Returns once somebody asked it to end.
+    /// Waits until a stop is requested.
     pub async fn asked_to_end(&self) {
         let mut end = self.end.clone();
         if end.wait_for(Option::is_some).await.is_err() {
@@ -98,7 +98,8 @@ impl Process {
         }
     }
 
-    /// Ends. What was asked for decides what the kernel keeps; a signal keeps all. Tells whether it was all removed.
+    /// Stops the data plane. Kernel state is removed only if the stop request said so, never after a signal. Returns
+    /// whether it was removed.
     pub async fn stop(mut self) -> bool {
         let removed = *self.end.borrow() == Some(End::Removed);
         if !removed {
@@ -108,26 +109,26 @@ impl Process {
             actor.stop().await;
         }
         self.ingress.end().await;
-        // Before the lock goes: whoever waits for it needs port and device at once.
+        // Do this before releasing the lock, because the successor needs the port and device immediately.
         self.tunnels.end(removed).await;
         if removed {
-            let _ = std::fs::remove_file(self.settings.state_dir.join(SUPERVISED)); // nobody starts it again
+            let _ = std::fs::remove_file(self.settings.state_dir.join(SUPERVISED)); // It will not be restarted.
             if let Err(error) = Services::remove().await {
-                warn!(%error, "the table of Services was not removed");
+                warn!(%error, "failed to remove the Services table");
             }
             if let Err(error) = Policies::remove().await {
-                warn!(%error, "the table of network policies was not removed");
+                warn!(%error, "failed to remove the network policy table");
             }
             if let Some(node) = self.knowledge.node() {
                 Dns::remove(&node).await;
             }
         }
         self.tasks.shutdown().await;
-        // What is gone already is as good.
+        // The sockets may already be gone.
         for socket in [net_pod::dataplane::socket::SOCKET, handover::SOCKET] {
             let _ = std::fs::remove_file(self.settings.state_dir.join(socket));
         }
-        info!(removed, "the data plane ended");
+        info!(removed, "the data plane stopped");
         removed
     }
 }
@@ -138,7 +139,7 @@ fn remembered(settings: &Settings) -> Option<Kept> {
         None => Ok(None),
     });
     kept.unwrap_or_else(|error| {
-        warn!(%error, "what was remembered cannot be read; waiting to be told");
+        warn!(%error, "failed to read the persisted state; waiting for the control process");
         None
     })
 }
@@ -155,7 +156,7 @@ fn mark(settings: &Settings, by_node: bool) -> Result<(), ProcessError> {
     }
 }
 
-/// Wakes the actors at once and whenever what a channel holds has changed.
+/// Wakes the actors now and whenever the channel's value changes.
 async fn refresh_on<T: Send + Sync + 'static>(mut changes: watch::Receiver<T>, actors: Vec<Handle<()>>) {
     loop {
         changes.mark_unchanged();

@@ -1,7 +1,8 @@
-//! Carries clients' connections from this node's API address to a voter's, byte for byte: TLS ends there. Main type: [`Relay`].
+//! Relays client connections from this node's API address to a voter, byte for byte. TLS terminates on the voter.
 //!
-//! A voter counts once it answers the client's greeting (RFC 8446 §4.1.2); until then the next one is asked with the same bytes, of which nobody has
-//! made anything. Where several nodes relay, a greeting may come round: whoever waits for an answer to it already refuses it.
+//! A voter is chosen once it responds to the ClientHello (RFC 8446 §4.1.2). Until then the same bytes can safely be
+//! replayed to the next voter. If several nodes relay, a ClientHello may loop; a node that is already waiting on the
+//! same one rejects it.
 
 use std::collections::HashSet;
 use std::io::{self, ErrorKind};
@@ -17,30 +18,30 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-/// How long a client may take to greet, as long as an API server waits.
+/// Timeout for the ClientHello, the same as the API server's.
 const GREETING_LIMIT: Duration = Duration::from_secs(10);
 
-/// How long a voter may take to answer a greeting, while there is another one to ask.
+/// Timeout for a voter's response while there is another voter to try.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 
-/// Type of the record that a greeting comes in (RFC 8446 §5.1).
+/// TLS record type of a handshake message (RFC 8446 §5.1).
 const HANDSHAKE: u8 = 22;
 
-/// Bytes of a record's header.
+/// Size of a TLS record header.
 const HEADER: usize = 5;
 
-/// Bytes carried at once.
+/// Copy buffer size.
 const BUFFER: usize = 16 << 10;
 
-/// See the file's head.
+/// Chooses a voter for each client connection.
 #[derive(Debug, Default)]
 pub(super) struct Relay {
-    /// Greetings that wait for an answer.
+    /// ClientHellos that are waiting for a response.
     greetings: Mutex<HashSet<Vec<u8>>>,
     turn: AtomicUsize,
 }
 
-/// Forgets a greeting on drop.
+/// Removes a pending ClientHello on drop.
 struct Waiting<'a>(&'a Relay, &'a [u8]);
 
 impl Drop for Waiting<'_> {
@@ -50,10 +51,10 @@ impl Drop for Waiting<'_> {
 }
 
 impl Relay {
-    /// Finds a voter that answers this client. The last one has `patience`: its node may be restarting.
+    /// Finds a voter that responds to this client. The last voter gets `last_timeout`, because it may be restarting.
     ///
     /// # Errors
-    /// Where the client is none of the API, or no voter answers.
+    /// Fails if the client does not speak TLS or no voter responds.
     pub(super) async fn connect(
         &self,
         client: &mut TcpStream,
@@ -62,7 +63,7 @@ impl Relay {
     ) -> io::Result<TcpStream> {
         let greeting = timeout(GREETING_LIMIT, greeting(client)).await??;
         if !self.greetings.lock().insert(greeting.clone()) {
-            return Err(io::Error::other("it came round: no voter answers"));
+            return Err(io::Error::other("relay loop detected: no voter responds"));
         }
         let _waiting = Waiting(self, &greeting);
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
@@ -71,20 +72,20 @@ impl Relay {
             let limit = if at + 1 == voters.len() { patience } else { ANSWER_LIMIT };
             match timeout(limit, greet(voter, &greeting)).await {
                 Ok(Ok(stream)) => return Ok(stream),
-                Ok(Err(error)) => debug!(%voter, %error, "a voter was passed over"),
-                Err(_) => debug!(%voter, "a voter was passed over: no answer within {limit:?}"),
+                Ok(Err(error)) => debug!(%voter, %error, "skipping a voter"),
+                Err(_) => debug!(%voter, "skipping a voter: no response within {limit:?}"),
             }
         }
-        Err(io::Error::other("no voter answers"))
+        Err(io::Error::other("no voter responds"))
     }
 }
 
-/// The record that a TLS client begins with.
+/// Reads the client's first TLS record.
 async fn greeting(client: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut record = vec![0; HEADER];
     client.read_exact(&mut record).await?;
     if record[0] != HANDSHAKE {
-        return Err(io::Error::new(ErrorKind::InvalidData, "it speaks no TLS"));
+        return Err(io::Error::new(ErrorKind::InvalidData, "the client does not speak TLS"));
     }
     let length = usize::from(u16::from_be_bytes([record[3], record[4]]));
     record.resize(HEADER + length, 0);
@@ -92,7 +93,7 @@ async fn greeting(client: &mut TcpStream) -> io::Result<Vec<u8>> {
     Ok(record)
 }
 
-/// Returns once the first byte of an answer is there, unread.
+/// Sends the ClientHello and returns once the first byte of a response is available, without consuming it.
 async fn greet(voter: SocketAddr, greeting: &[u8]) -> io::Result<TcpStream> {
     let mut stream = TcpStream::connect(voter).await?;
     stream.set_nodelay(true)?;
@@ -103,10 +104,11 @@ async fn greet(voter: SocketAddr, greeting: &[u8]) -> io::Result<TcpStream> {
     }
 }
 
-/// Carries bytes both ways until both sides have ended, or until `leave`: then nothing is under way, and whoever has both sockets can go on.
+/// Copies bytes in both directions until both sides close or `leave` is cancelled. After cancellation no bytes are
+/// buffered here, so another process can continue with the two sockets.
 ///
 /// # Errors
-/// Where either side broke.
+/// Fails if either connection fails.
 pub(super) async fn carry(client: &mut TcpStream, voter: &mut TcpStream, leave: &CancellationToken) -> io::Result<()> {
     let ((asked, answers), (answered, questions)) = (client.split(), voter.split());
     tokio::try_join!(carry_one_way(asked, questions, leave), carry_one_way(answered, answers, leave)).map(drop)
@@ -119,7 +121,7 @@ async fn carry_one_way(from: ReadHalf<'_>, mut to: WriteHalf<'_>, leave: &Cancel
             () = leave.cancelled() => return Ok(()),
             ready = from.readable() => ready?,
         }
-        // Most connections rest most of the time: they have no buffer then.
+        // Most connections are idle most of the time, so allocate the buffer only when there is data.
         let mut bytes = Vec::with_capacity(BUFFER);
         match from.try_read_buf(&mut bytes) {
             Ok(0) => return to.shutdown().await,
@@ -145,7 +147,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_voter_that_ends_without_an_answer_is_passed_over_and_no_byte_is_lost() {
+    async fn skips_unresponsive_voter_without_losing_bytes() {
         let (dead, live) =
             (TcpListener::bind("127.0.0.1:0").await.unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
         let voters = [dead.local_addr().unwrap(), live.local_addr().unwrap()];
@@ -175,7 +177,7 @@ mod tests {
             leave.cancel();
         };
         tokio::join!(async { carry(&mut far, &mut voter, &leave).await.unwrap() }, talk);
-        // Somebody else goes on with the same sockets.
+        // Another relay continues with the same sockets.
         near.write_all(b"two").await.unwrap();
         near.shutdown().await.unwrap();
         let rest = async {
@@ -188,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_greeting_that_comes_round_is_refused_and_so_is_who_does_not_greet() {
+    async fn rejects_loops_and_non_tls_clients() {
         let own = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (relay, voters) = (Relay::default(), [own.local_addr().unwrap()]);
         let (mut near, mut far) = pair().await;
@@ -198,7 +200,7 @@ mod tests {
             relay.connect(&mut again, &voters, ANSWER_LIMIT).await.unwrap_err()
         };
         let (first, second) = tokio::join!(relay.connect(&mut far, &voters, ANSWER_LIMIT), round);
-        assert!(first.is_err() && second.to_string().contains("came round"), "{second}");
+        assert!(first.is_err() && second.to_string().contains("relay loop"), "{second}");
         near.write_all(b"GET / HTTP/1.1").await.unwrap();
         assert_eq!(relay.connect(&mut far, &voters, ANSWER_LIMIT).await.unwrap_err().kind(), ErrorKind::InvalidData);
     }

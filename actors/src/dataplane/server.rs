@@ -1,4 +1,4 @@
-//! Hears orders over the socket: the control process's feed, and questions of commands. Main type: [`Server`].
+//! Serves the data plane's control socket: updates from the control process and requests from CLI commands.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,29 +15,29 @@ use tracing::{debug, info};
 use super::build;
 use crate::proxy::knowledge::Knowledge;
 
-/// Connections at once: one feeds, commands ask.
+/// Maximum concurrent connections: one control process plus CLI commands.
 const CONNECTIONS_LIMIT: usize = 16;
 
-/// Answers that wait for a slow asker; he asks one thing at a time.
+/// Responses queued for a slow client. A client sends one request at a time.
 const ANSWERS_LIMIT: usize = 4;
 
-/// How the process is to end.
+/// How the process should stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
-    /// Another one follows: the kernel keeps all.
+    /// Another data plane takes over, so the kernel state stays.
     Replaced,
-    /// The node runs no pods any more: the kernel forgets all.
+    /// The node no longer runs pods, so the kernel state is removed.
     Removed,
 }
 
-/// See the file's head.
+/// The control socket server.
 pub(super) struct Server {
     pub(super) knowledge: Arc<Knowledge>,
     pub(super) end: watch::Sender<Option<End>>,
 }
 
 impl Server {
-    /// Takes connections for ever.
+    /// Accepts connections until the listener fails.
     pub(super) async fn run(self: Arc<Self>, listener: DataplaneListener) -> LinkError {
         let mut connections = JoinSet::new();
         loop {
@@ -54,7 +54,7 @@ impl Server {
 
     async fn serve(self: Arc<Self>, connection: Connection) {
         if let Err(error) = self.exchange(connection).await {
-            debug!(%error, "a connection ended");
+            debug!(%error, "a control connection failed");
         }
     }
 
@@ -75,7 +75,7 @@ impl Server {
         answers: &mpsc::Sender<Report>,
         feeds: &watch::Sender<bool>,
     ) -> Result<(), LinkError> {
-        // The names of a full list while it lasts, and the mark that somebody feeds.
+        // The objects seen during a full sync, and the guard that counts this control process.
         let (mut named, mut feeding) = (None::<(Vec<ObjectKind>, BTreeSet<ObjectRef>)>, None);
         let knowledge = &self.knowledge;
         while let Some(order) = orders.next().await? {
@@ -83,7 +83,7 @@ impl Server {
                 Order::Hello { .. } => {}
                 Order::Node(node) => {
                     if feeding.is_none() {
-                        info!("fed by a control process");
+                        info!("a control process connected");
                     }
                     feeding.get_or_insert_with(|| knowledge.feeding());
                     feeds.send_replace(true);
@@ -104,10 +104,10 @@ impl Server {
                         knowledge.retain(&kinds, &named);
                     }
                 }
-                // The receiver lives as long as this.
+                // The receiver lives as long as this connection.
                 Order::Observe => drop(answers.send(Report::Status(knowledge.status())).await),
                 Order::Stop { remove } => {
-                    info!(remove, "asked to end");
+                    info!(remove, "stop requested");
                     drop(answers.send(Report::Stopping).await);
                     self.end.send_replace(Some(if remove { End::Removed } else { End::Replaced }));
                 }
@@ -117,7 +117,7 @@ impl Server {
     }
 }
 
-/// Sends answers, and the paths and ports to whoever feeds.
+/// Sends responses, and sends path and port updates to a control process.
 async fn report(
     mut reports: Reports,
     mut answers: mpsc::Receiver<Report>,
@@ -128,7 +128,7 @@ async fn report(
     loop {
         let told = tokio::select! {
             Some(answer) = answers.recv() => answer,
-            // Senders live as long as this.
+            // The senders live as long as this connection.
             Ok(()) = feeds.changed() => {
                 if !ports.borrow().is_empty() {
                     ports.mark_changed();

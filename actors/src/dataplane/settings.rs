@@ -1,4 +1,4 @@
-//! Where a data plane finds what it needs, and why there is none. Main type: [`Settings`].
+//! The data plane's settings and startup errors.
 
 use std::path::PathBuf;
 
@@ -6,33 +6,33 @@ use net_pod::dataplane::LinkError;
 
 use super::launch::LaunchError;
 
-/// Where a data plane finds what it needs; all else it is told.
+/// The data plane's directories. All other configuration comes from the control process.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The node's data directory.
     pub data_dir: PathBuf,
-    /// The node's state directory, with the socket.
+    /// The node's state directory, which holds the socket.
     pub state_dir: PathBuf,
 }
 
-/// Why there is no data plane.
+/// The reason why the data plane failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum ProcessError {
-    /// There is one.
-    #[error("a data plane runs here already ({} is locked)", .0.display())]
+    /// Another data plane is running.
+    #[error("a data plane is already running here ({} is locked)", .0.display())]
     Running(PathBuf),
-    /// The file system said no.
+    /// A file system operation failed.
     #[error("{}", path.display())]
     Io {
-        /// Which file.
+        /// The affected file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// The socket.
+    /// The control socket failed.
     #[error(transparent)]
     Socket(#[from] LinkError),
-    /// One of another build is there, and stays.
+    /// A data plane of another build does not exit.
     #[error(transparent)]
     Stuck(#[from] LaunchError),
 }

@@ -1,5 +1,5 @@
-//! Sees when the program that is installed is one that cannot have the API's socket back: a release from before sockets were kept binds the port
-//! itself, and would find it taken. Main function: [`binds_itself`].
+//! Detects that the installed executable cannot take over the API socket. Older releases bind the port themselves and
+//! would find it in use.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -11,16 +11,16 @@ use tokio::time::{sleep, timeout};
 
 use super::launch;
 
-/// Between two looks at the program's file. systemd starts a node that failed 1 s later, so that its second try succeeds.
+/// Interval for checking the executable. systemd restarts a failed node after 1 s, so the second attempt succeeds.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
 
-/// How long the program may take to answer, on a machine that swaps.
+/// Timeout for running the executable, generous enough for a machine that is swapping.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
-/// What a program that can is asked with; others refuse the word.
+/// Arguments that only an executable with socket handover accepts.
 const QUESTION: [&str; 2] = ["dataplane", "--takes-api"];
 
-/// Returns once such a program is installed.
+/// Returns once an executable without socket handover is installed.
 pub(super) async fn binds_itself() {
     let mut known = std::fs::metadata("/proc/self/exe").ok().map(|file| identity(&file));
     loop {
@@ -31,7 +31,7 @@ pub(super) async fn binds_itself() {
             match refuses(&program).await {
                 Some(true) => return,
                 Some(false) => known = Some(identity(&file)),
-                None => {} // it is being written
+                None => {} // The file is still being written.
             }
         }
         sleep(LOOK_PERIOD).await;
@@ -42,7 +42,7 @@ fn identity(file: &std::fs::Metadata) -> (u64, u64, i64, u64) {
     (file.dev(), file.ino(), file.mtime(), file.len())
 }
 
-/// `None` where it does not run.
+/// Returns whether the executable rejects [`PROBE_ARGS`], or `None` if it cannot be run.
 async fn refuses(program: &Path) -> Option<bool> {
     let mut asked = Command::new(program);
     asked.args(QUESTION).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_knows_the_question_is_told_from_who_does_not() {
+    async fn detects_whether_executable_supports_handover() {
         for (program, expect) in [("/bin/true", Some(false)), ("/bin/false", Some(true)), ("/nothing", None)] {
             assert_eq!(refuses(Path::new(program)).await, expect, "{program}");
         }

@@ -1,7 +1,8 @@
-//! Follows a data plane of another build without a gap in which nobody answers names. Main function: [`lock`].
+//! Takes over from a data plane of another build without interrupting DNS.
 //!
-//! Both answer at the same addresses for a moment (`SO_REUSEPORT`, socket(7)): the kernel shares questions out among them, and
-//! gives all to the new one once the old one has ended. Packets between nodes wait meanwhile: the device has one owner.
+//! Both processes briefly serve the same addresses (`SO_REUSEPORT`, socket(7)). The kernel distributes queries between
+//! them, and sends all to the new one once the old one exits. Packets between nodes wait during the takeover, because
+//! the device has a single owner.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -19,34 +20,35 @@ use crate::dns::Dns;
 use crate::errors::words;
 use crate::proxy::ingress::Ingress;
 
-/// Name of the lock in the state directory: one data plane a node.
+/// Lock file in the state directory that ensures one data plane per node.
 const LOCK: &str = "dataplane.lock";
 
-/// Takes the node's lock. A data plane of another build that has it is asked to end, once `dns` and `ingress` serve beside it.
+/// Acquires the node's data plane lock. If a data plane of another build holds it, starts `dns` and `ingress` first and
+/// then stops that data plane.
 ///
 /// # Errors
-/// [`ProcessError::Running`] where one of this build has it.
+/// Returns [`ProcessError::Running`] if a data plane of this build holds the lock.
 pub(super) async fn lock(settings: &Settings, dns: &Dns, ingress: &Ingress) -> Result<Flock<File>, ProcessError> {
     if let Some(lock) = try_lock(settings)? {
         return Ok(lock);
     }
     let running = || ProcessError::Running(settings.state_dir.join(LOCK));
     let old = other(settings).await.ok_or_else(running)?;
-    info!(theirs = old.build, ours = build(), "a data plane of another build runs and is followed");
+    info!(theirs = old.build, ours = build(), "taking over from a data plane of another build");
     match timeout(PATIENCE, dns.keep()).await {
         Ok(Ok(_)) => {}
-        Ok(Err(error)) => warn!(error = words(error.as_ref()), "names are not answered for a moment"),
-        Err(_) => warn!("names are not answered for a moment: it takes too long"),
+        Ok(Err(error)) => warn!(error = words(error.as_ref()), "DNS will be briefly unavailable"),
+        Err(_) => warn!("DNS will be briefly unavailable: timed out starting the server"),
     }
-    // Requests from outside, too: the old one has a moment for those that it took.
+    // Do the same for ingress. The old process gets a moment to finish its requests.
     match timeout(PATIENCE, ingress.sync()).await {
         Ok(Ok(_)) => {}
-        Ok(Err(error)) => warn!(error = words(error.as_ref()), "requests from outside are not taken for a moment"),
-        Err(_) => warn!("requests from outside are not taken for a moment: it takes too long"),
+        Ok(Err(error)) => warn!(error = words(error.as_ref()), "ingress will be briefly unavailable"),
+        Err(_) => warn!("ingress will be briefly unavailable: timed out starting the proxy"),
     }
     launch::end(old, &settings.state_dir, false).await?;
     let deadline = Instant::now() + PATIENCE;
-    // It has closed its socket, and has yet to end.
+    // The old process has closed its socket but not yet exited.
     while Instant::now() < deadline {
         if let Some(lock) = try_lock(settings)? {
             return Ok(lock);
@@ -56,12 +58,12 @@ pub(super) async fn lock(settings: &Settings, dns: &Dns, ingress: &Ingress) -> R
     Err(running())
 }
 
-/// The data plane that runs, if it is of another build.
+/// Connects to the running data plane if it is of another build.
 async fn other(settings: &Settings) -> Option<Link> {
     connect(&settings.state_dir, build()).await.ok().filter(|link| link.build != build())
 }
 
-/// `None` where somebody has it.
+/// Returns `None` if the lock is held.
 fn try_lock(settings: &Settings) -> Result<Option<Flock<File>>, ProcessError> {
     let path: PathBuf = settings.state_dir.join(LOCK);
     let io = |source| ProcessError::Io { path: path.clone(), source };

@@ -1,4 +1,4 @@
-//! The socket's both sides and what is remembered, without a kernel.
+//! Tests both sides of the control socket and state persistence, without kernel access.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::home::{DISK_KEY, Home};
 use crate::proxy::knowledge::{Follower, Knowledge};
 use supervisor::{Next, Work};
 
-/// No event in these tests takes nearly so long, but for a loaded machine.
+/// Generous timeout for loaded machines.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 struct Fixture {
@@ -44,7 +44,7 @@ impl Fixture {
         connect(self.dir.path(), build()).await.unwrap()
     }
 
-    /// Waits until all orders so far were taken up.
+    /// Waits until all messages sent so far have been processed.
     async fn settled(&self, link: &mut Link) -> net_pod::dataplane::Status {
         match link.ask(Order::Observe).await.unwrap() {
             Report::Status(status) => status,
@@ -69,12 +69,12 @@ async fn give(link: &mut Link, orders: impl IntoIterator<Item = Order>) {
 }
 
 #[tokio::test]
-async fn a_full_list_replaces_what_was_known_and_changes_add_to_it() {
+async fn full_sync_replaces_state_and_updates_amend_it() {
     let fixture = Fixture::start();
     let mut link = fixture.link().await;
     give(&mut link, [Order::Begin, service("a", Some("1")), service("b", Some("1"))]).await;
     fixture.settled(&mut link).await;
-    assert!(!*fixture.knowledge.synced.borrow(), "half a list is not the synced");
+    assert!(!*fixture.knowledge.synced.borrow(), "a partial sync must not count as synced");
     give(&mut link, [Order::Synced, service("c", Some("1")), service("a", None)]).await;
     fixture.settled(&mut link).await;
     assert!(*fixture.knowledge.synced.borrow());
@@ -89,7 +89,7 @@ async fn a_full_list_replaces_what_was_known_and_changes_add_to_it() {
 }
 
 #[tokio::test]
-async fn a_list_that_breaks_off_takes_nothing_away() {
+async fn interrupted_sync_deletes_nothing() {
     let fixture = Fixture::start();
     let mut link = fixture.link().await;
     give(&mut link, [Order::Begin, service("a", Some("1")), service("b", Some("1")), Order::Synced]).await;
@@ -102,7 +102,7 @@ async fn a_list_that_breaks_off_takes_nothing_away() {
 }
 
 #[tokio::test]
-async fn whoever_feeds_hears_which_nodes_are_reached() {
+async fn control_process_receives_path_reports() {
     let fixture = Fixture::start();
     let mut link = fixture.link().await;
     assert!(!fixture.settled(&mut link).await.fed);
@@ -129,7 +129,7 @@ async fn whoever_feeds_hears_which_nodes_are_reached() {
 }
 
 #[tokio::test]
-async fn what_was_told_to_the_end_is_remembered() {
+async fn persists_only_completed_sync() {
     let fixture = Fixture::start();
     let data_dir = fixture.dir.path().to_path_buf();
     Home::open(&data_dir).unwrap().save_key(DISK_KEY, &[7; 32]).unwrap();
@@ -139,18 +139,18 @@ async fn what_was_told_to_the_end_is_remembered() {
     fixture.settled(&mut link).await;
     assert_eq!(memory.run(()).await.unwrap(), Next::Done);
     let file = memory::file(&data_dir).unwrap().unwrap();
-    assert_eq!(file.load().unwrap(), None, "half a list");
+    assert_eq!(file.load().unwrap(), None, "a partial sync must not be persisted");
     give(&mut link, [Order::Synced]).await;
     fixture.settled(&mut link).await;
     assert_eq!(memory.run(()).await.unwrap(), Next::Done);
     assert_eq!(file.load().unwrap(), Some(fixture.knowledge.kept()));
     give(&mut link, [service("b", Some("1"))]).await;
     fixture.settled(&mut link).await;
-    assert!(matches!(memory.run(()).await.unwrap(), Next::After(_)), "written again, but not at once");
+    assert!(matches!(memory.run(()).await.unwrap(), Next::After(_)), "the next write is delayed");
 }
 
 #[tokio::test]
-async fn who_asks_it_to_end_says_what_becomes_of_the_kernels_part() {
+async fn stop_request_selects_stop_mode() {
     for (remove, expect) in [(false, End::Replaced), (true, End::Removed)] {
         let mut fixture = Fixture::start();
         let link = fixture.link().await;
@@ -167,7 +167,7 @@ async fn who_asks_it_to_end_says_what_becomes_of_the_kernels_part() {
 }
 
 #[tokio::test]
-async fn peers_that_changed_are_told_alone() {
+async fn applies_incremental_peer_updates() {
     let peer = |id: u8, name: &str| PeerFacts {
         id: NodeId(id.into()),
         name: name.into(),

@@ -1,9 +1,9 @@
-//! What is known of a node outside of its data directory: that there is one. A disk that is not mounted, or was emptied by
-//! mistake, looks like a new machine from within. Main type: [`Note`].
+//! A marker file outside the data directory that records that the directory belongs to a node. Without it, an unmounted
+//! or accidentally emptied disk looks like a new machine.
 //!
-//! It lies beside the data directory (`/var/lib/mesh.node`), where that is on the machine's own disk or is a mount point itself;
-//! else beside the mount point nothing would be safe to keep, and it lies in `MACHINE`. One of both is enough when it is looked for.
-//! Best effort: where neither can be written, the node runs all the same.
+//! The marker is next to the data directory (`/var/lib/mesh.node`) if the directory is on the machine's own disk or is
+//! itself a mount point. Otherwise that location would vanish with the disk, so the marker goes into `MACHINE`. Lookups
+//! accept either location. Writing is best effort: the node runs even if both fail.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
@@ -15,41 +15,41 @@ use tracing::warn;
 
 use super::Membership;
 
-/// Where notes lie of data directories below other mount points.
+/// Directory for the markers of data directories below other mount points.
 const MACHINE: &str = "/var/lib/mesh-nodes";
 
-/// What is added to the data directory's name.
+/// Extension appended to the data directory's name.
 const ENDING: &str = "node";
 
-/// Largest note, in bytes.
+/// Maximum marker size, in bytes.
 const LIMIT: u64 = 64 << 10;
 
-/// Which node a data directory is of. Fields may be added.
+/// Identifies the node that owns a data directory. Fields may be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Note {
-    /// The data directory, absolute.
+    /// Absolute path of the data directory.
     pub data_dir: PathBuf,
     /// The node's name.
     pub node: String,
-    /// Id of its cluster.
+    /// The cluster ID.
     pub cluster: String,
 }
 
 impl Note {
-    /// The note on this data directory and where it lies, if there is one.
+    /// Returns the path and content of a data directory's marker, if there is one.
     pub fn find(data_dir: &Path) -> Option<(PathBuf, Self)> {
         Places::of(data_dir)?.find()
     }
 
-    /// Notes which node has this data directory.
+    /// Records which node owns this data directory.
     pub fn write(data_dir: &Path, known: &Membership) {
         if let Some(places) = Places::of(data_dir) {
             places.write(&known.name, &known.cluster);
         }
     }
 
-    /// Whoever is here next is another node.
+    /// Removes the marker, so that a new node can use the directory.
     pub fn remove(data_dir: &Path) {
         if let Some(places) = Places::of(data_dir) {
             places.remove();
@@ -57,7 +57,7 @@ impl Note {
     }
 }
 
-/// The two places of one data directory's note.
+/// The two possible locations of a data directory's marker.
 struct Places {
     data_dir: PathBuf,
     beside: PathBuf,
@@ -65,7 +65,7 @@ struct Places {
 }
 
 impl Places {
-    /// `None` for a root directory, which has nothing beside it.
+    /// Returns `None` for the root directory, which has no parent.
     fn of(data_dir: &Path) -> Option<Self> {
         Self::with(data_dir, Path::new(MACHINE))
     }
@@ -85,9 +85,9 @@ impl Places {
         [&self.beside, &self.machine].into_iter().find_map(|path| {
             let mut text = String::new();
             File::open(path).ok()?.take(LIMIT).read_to_string(&mut text).ok()?;
-            // One that cannot be read still says that there was a node.
+            // An unparsable marker still shows that there was a node.
             let note: Note = serde_json::from_str(&text).unwrap_or_default();
-            // Two paths may lead to one name in the machine's folder.
+            // Two data directories can map to the same name in `MACHINE`.
             let ours = note.data_dir == self.data_dir || note.data_dir.as_os_str().is_empty();
             ours.then(|| (path.clone(), note))
         })
@@ -98,7 +98,7 @@ impl Places {
         if self.find().is_some_and(|(_, found)| found == note) {
             return;
         }
-        let text = serde_json::to_vec_pretty(&note).expect("a note is plain data");
+        let text = serde_json::to_vec_pretty(&note).expect("a marker always serializes");
         let mut places = [&self.beside, &self.machine];
         if !self.beside_outlives() {
             places.reverse();
@@ -107,13 +107,14 @@ impl Places {
         if failed.count() == places.len() {
             warn!(
                 data_dir = %self.data_dir.display(),
-                "nothing outside of the data directory can be written: if it is missing one day, `mesh up` founds a new cluster"
+                "cannot write a node marker outside the data directory: if the directory goes missing, `mesh \
+                 up` will create a new cluster"
             );
         }
     }
 
-    /// Whether what lies beside the data directory is there when its disk is not. Who works among temporary files wants no
-    /// traces elsewhere.
+    /// Returns whether a file next to the data directory survives the loss of its disk. Also true under the temporary
+    /// directory, to leave no files elsewhere.
     fn beside_outlives(&self) -> bool {
         let device = |path: &Path| std::fs::metadata(path).map(|found| found.dev()).ok();
         let own = device(&self.data_dir);
@@ -123,7 +124,7 @@ impl Places {
     }
 
     fn remove(&self) {
-        // What is left is found, and named with the remedy, by the next `mesh up`.
+        // If a marker remains, the next `mesh up` reports it with a suggested fix.
         while let Some((path, _)) = self.find() {
             if std::fs::remove_file(path).is_err() {
                 return;
@@ -132,7 +133,7 @@ impl Places {
     }
 }
 
-/// Beside, then in place: a note is whole or absent.
+/// Writes a marker atomically through a temporary file.
 fn save(path: &Path, text: &[u8]) -> std::io::Result<()> {
     let folder = path.parent().ok_or(ErrorKind::InvalidInput)?;
     std::fs::create_dir_all(folder)?;
@@ -149,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_note_outlives_its_data_directory_and_is_of_no_other() {
+    fn marker_outlives_only_its_own_data_directory() {
         let dir = tempfile::tempdir().unwrap();
         let machine = dir.path().join("machine");
         let places = |name: &str| Places::with(&dir.path().join(name), &machine).unwrap();
@@ -165,13 +166,13 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_lie_beside_lies_with_the_machine() {
+    fn falls_back_to_machine_directory() {
         let dir = tempfile::tempdir().unwrap();
         let machine = dir.path().join("machine");
         let places = Places::with(Path::new("/proc/mesh"), &machine).unwrap();
         places.write("n1", "c");
         assert_eq!(places.find().unwrap().0, machine.join("proc-mesh.node"));
-        // The same name, another folder.
+        // Another directory that maps to the same marker name.
         assert!(Places::with(Path::new("/proc-mesh"), &machine).unwrap().find().is_none());
         std::fs::write(machine.join("proc-mesh.node"), "not ours").unwrap();
         assert_eq!(places.find().unwrap().1, Note::default());

@@ -1,4 +1,5 @@
-//! What [`consensus`] knows beside its log: how far the other nodes' disks have come (a file of the data directory), and who they are.
+//! Provides [`consensus`] with its state outside the Raft log: the other nodes' durable log positions, stored in the
+//! data directory, and the set of those nodes.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -7,7 +8,7 @@ use net_cluster::{NodeId, Role};
 
 use super::Home;
 
-/// Its name.
+/// Name of the file with the log positions.
 const NAME: &str = "standings";
 
 impl consensus::Notes for Home {

@@ -1,8 +1,9 @@
-//! Images from the voters that have them: what an operator imported on one runs on every node. Main types: [`PeerImages`], which asks, and
-//! [`serve`], which answers. The rule: `docs/adr/027-images-come-from-voters-too.md`.
+//! Fetches images from voters, so that an image imported on one voter runs on every node (ADR 027). [`PeerImages`] is
+//! the client and [`serve`] the server.
 //!
-//! A name's digest is taken from voters only, who hold the cluster's keys anyway: a worker that was broken into gives nobody an image.
-//! Only what everybody could have is told of. Left out: layers of registries' images from peers.
+//! Only voters are trusted to resolve a name to a digest. They hold the cluster's keys anyway, and a compromised worker
+//! must not be able to supply images. Only images that any pod may use are offered. Layers of registry images are not
+//! shared between peers.
 
 use std::io;
 use std::sync::Arc;
@@ -24,51 +25,51 @@ use crate::context::Context;
 use kubelet_agent::pulled::{FetchImage, Standing};
 use supervisor::Error;
 
-/// Largest question, in bytes: a reference and a digest.
+/// Maximum request size in bytes, for a reference and a digest.
 const QUESTION_LIMIT: usize = 4 << 10;
 
-/// Largest answer to [`FIND_IMAGE`], in bytes.
+/// Maximum size of a response to [`FIND_IMAGE`], in bytes.
 const ANSWER_LIMIT: usize = 1 << 10;
 
-/// Largest frame of a part, in bytes: what containerd reads at once, with room to spare.
+/// Maximum frame size of a blob, in bytes. Comfortably more than containerd reads at once.
 const FRAME_LIMIT: usize = 4 << 20;
 
-/// How long a voter may take to say what it has: it is one look into its runtime.
+/// Timeout of a lookup, which costs the voter one query to its runtime.
 const FIND_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a part may stand still before either side gives it up.
+/// How long a blob transfer may stall before either side aborts it.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Parts that this node sends at once, so that a large rollout leaves room for other things; more wait.
+/// Maximum concurrent blob uploads, so that a large rollout leaves capacity for other work. Further requests wait.
 const PARTS_MAX: usize = 8;
 
 static PARTS: Semaphore = Semaphore::const_new(PARTS_MAX);
 
-/// A question; JSON, whose fields may grow.
+/// An image request. Sent as JSON, which may gain fields.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Question {
-    /// In full.
+    /// The fully qualified image reference.
     reference: String,
-    /// How the image must have come.
+    /// How the image must have been obtained.
     standing: Standing,
-    /// Which part.
+    /// Digest of the requested blob.
     #[serde(default)]
     digest: String,
 }
 
-/// Answer to [`FIND_IMAGE`]; JSON, whose fields may grow.
+/// The response to [`FIND_IMAGE`]. Sent as JSON, which may gain fields.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Found {
-    /// Of the manifest; none where there is no such image for everybody.
+    /// The manifest's digest, or `None` if there is no such shareable image.
     digest: Option<String>,
 }
 
-/// Answers a member.
+/// Handles a member's image request.
 ///
 /// # Errors
-/// Where the question is none, or the channel or the runtime breaks.
+/// Fails if the request is malformed, or if the channel or the runtime fails.
 pub async fn serve(context: &Context, method: Method, mut channel: Channel) -> Result<(), Error> {
     let question = channel.receive_within(QUESTION_LIMIT).await?.unwrap_or_default();
     let question: Question = serde_json::from_slice(&question)?;
@@ -82,7 +83,7 @@ pub async fn serve(context: &Context, method: Method, mut channel: Channel) -> R
         channel.send(&serde_json::to_vec(&Found { digest: image.map(|image| image.digest) })?).await?;
     } else if image.is_some() {
         let _place = PARTS.acquire().await?;
-        let mut part = runtime.part(&question.reference, &question.digest).await?.ok_or("no such part")?;
+        let mut part = runtime.part(&question.reference, &question.digest).await?.ok_or("no such blob")?;
         while let Some(frame) = part.next().await {
             timeout(STALL_TIMEOUT, channel.send(&frame?)).await??;
         }
@@ -90,19 +91,19 @@ pub async fn serve(context: &Context, method: Method, mut channel: Channel) -> R
     Ok(channel.finish().await?)
 }
 
-/// The voters' images, as a node asks for them.
+/// A client that fetches images from the voters.
 #[derive(Debug)]
 pub struct PeerImages {
     context: Arc<Context>,
 }
 
 impl PeerImages {
-    /// The others' than this context's node.
+    /// Creates a client for the voters other than this node.
     pub fn new(context: Arc<Context>) -> Self {
         Self { context }
     }
 
-    /// From the first voter that has it.
+    /// Fetches the image from the first voter that has it.
     async fn fetch_from_voters(&self, reference: &str, standing: Standing) -> Option<Image> {
         let runtime = self.context.runtime.as_deref()?;
         let peers = self.context.peers.load();
@@ -122,7 +123,7 @@ impl PeerImages {
                     info!(image = reference, digest, from = name, "image fetched from another node");
                     return Some(image);
                 }
-                Err(error) => warn!(image = reference, from = name, %error, "image not fetched from another node"),
+                Err(error) => warn!(image = reference, from = name, %error, "failed to fetch an image from another node"),
             }
         }
         None
@@ -131,7 +132,7 @@ impl PeerImages {
     async fn find(&self, node: NodeId, reference: &str, standing: Standing) -> Result<Option<String>, Error> {
         let question = Question { reference: reference.to_owned(), standing, digest: String::new() };
         let mut channel = ask(&self.context, node, FIND_IMAGE, &question).await?;
-        let answer = channel.receive_within(ANSWER_LIMIT).await?.ok_or("it hung up")?;
+        let answer = channel.receive_within(ANSWER_LIMIT).await?.ok_or("the voter closed the stream")?;
         Ok(serde_json::from_slice::<Found>(&answer)?.digest)
     }
 }
@@ -142,7 +143,7 @@ impl FetchImage for PeerImages {
     }
 }
 
-/// One voter's image.
+/// An image on one voter.
 struct PeerImage {
     context: Arc<Context>,
     node: NodeId,
@@ -177,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_stored_forms_are_read_and_new_fields_do_no_harm() {
+    fn parses_stored_messages_and_ignores_new_fields() {
         let question =
             Question { reference: "a.test/b:1".into(), standing: Standing::Imported, digest: "sha256:1".into() };
         let text = r#"{"reference":"a.test/b:1","standing":"imported","digest":"sha256:1"}"#;

@@ -1,8 +1,10 @@
-//! The kubelet's own endpoint, port 10250, as tools know it: logs, commands, ports, and what pods use. Main type: [`NodePort`].
-//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/kubelet-authn-authz/>.
+//! The kubelet API server on port 10250, which serves logs, exec, port forwarding and resource usage.
 //!
-//! Who asks at the port is judged by the API ([`judge`]). What comes by the API server's `nodes/proxy` was judged there, and comes
-//! between members, without TLS of its own.
+//! Direct requests are authenticated and authorized through the API server. Requests that arrive through the API
+//! server's `nodes/proxy` were already authorized there, and use the connection between members instead of their own
+//! TLS.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/kubelet-authn-authz/>.
 
 mod answers;
 mod files;
@@ -41,24 +43,24 @@ use crate::pki::secrets::CERTIFICATE_VALIDITY;
 use judge::Judge;
 use supervisor::Error;
 
-/// Connections at once.
+/// Maximum concurrent connections.
 const CONNECTIONS: usize = 256;
 
-/// Commands, ports and logs that are followed at once.
+/// Maximum concurrent exec, port-forward and log streams.
 const STREAMS: usize = 256;
 
-/// Bytes that wait between the API server and the node itself.
+/// Buffer size of the in-memory connection from the API server.
 const BUFFER: usize = 64 << 10;
 
-/// How long a port of this machine may take to answer.
+/// Timeout for connecting to a port of this machine.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Pause before a voter is asked again for a certificate.
+/// Delay before requesting a certificate from a voter again.
 const SIGN_PAUSE: Duration = Duration::from_secs(5);
 
 const TIMEOUTS: Timeouts = Timeouts { handshake: Duration::from_secs(10), header: Duration::from_secs(30) };
 
-/// See the file's head.
+/// The kubelet API server.
 pub(crate) struct NodePort {
     context: Arc<Context>,
     kubelet: Arc<KubeletContext>,
@@ -67,16 +69,16 @@ pub(crate) struct NodePort {
     places: Arc<Semaphore>,
 }
 
-/// Binds the port before anything tells of it. One that is taken, by another kubelet say, is done without.
+/// Binds the port before it is advertised. If it is in use, for example by another kubelet, the node runs without it.
 pub(crate) fn bind(address: SocketAddr) -> Option<TcpListener> {
     let bound = std::net::TcpListener::bind(address).and_then(|listener| {
         listener.set_nonblocking(true)?;
         TcpListener::from_std(listener)
     });
-    bound.inspect_err(|error| warn!(%error, %address, "tools cannot ask this node itself: set kubeletListen")).ok()
+    bound.inspect_err(|error| warn!(%error, %address, "cannot bind the kubelet API port; set kubeletListen to use another address")).ok()
 }
 
-/// Answers at the port, and to the API server, as long as `tasks` run.
+/// Serves direct clients and the API server until `tasks` is dropped.
 pub(crate) fn start(context: &Arc<Context>, kubelet: &Running, listener: Option<TcpListener>, tasks: &mut JoinSet<()>) {
     let port = Arc::new(NodePort {
         context: context.clone(),
@@ -89,7 +91,7 @@ pub(crate) fn start(context: &Arc<Context>, kubelet: &Running, listener: Option<
     tasks.spawn(async move {
         match listener {
             Some(listener) => port.listen(listener).await,
-            // Who looks for it finds it as long as this runs.
+            // Keep the server alive for requests that come through the API server.
             None => std::future::pending().await,
         }
     });
@@ -112,12 +114,12 @@ impl NodePort {
         let mut feed = context.feed.subscribe();
         let mut signed_for = inputs(&feed.borrow());
         let first = signed(&context).await;
-        info!(listen = %context.config.kubelet_listen, "tools can ask this node itself");
+        info!(listen = %context.config.kubelet_listen, "the kubelet API is listening");
         let acceptor = Acceptor::new(self, first, TIMEOUTS, CONNECTIONS);
         let renewing = async {
             loop {
                 let changed = feed.wait_for(|feed| inputs(feed) != signed_for);
-                // Either way it is time.
+                // Renew after either a change or the timeout.
                 let _ = timeout(CERTIFICATE_VALIDITY / 2, changed).await;
                 signed_for = inputs(&feed.borrow());
                 acceptor.set_tls(signed(&context).await);
@@ -129,7 +131,8 @@ impl NodePort {
         }
     }
 
-    /// A connection to a port of this machine; 0 is what it answers itself, to somebody who was judged.
+    /// Connects to a port of this machine. Port 0 means the kubelet API itself, for a client that is already
+    /// authorized.
     pub(crate) async fn open(self: Arc<Self>, port: u16) -> io::Result<Box<dyn Duplex>> {
         if port != 0 {
             let address = self.context.config.addresses().first().map(|address| SocketAddr::new(address.ip(), port));
@@ -144,19 +147,19 @@ impl NodePort {
             });
             let mut http = http1::Builder::new();
             http.timer(TokioTimer::new()).header_read_timeout(TIMEOUTS.header);
-            // Who hangs up hears nothing.
+            // Ignore errors such as a client disconnecting.
             drop(http.serve_connection(TokioIo::new(ours), answer).with_upgrades().await);
         });
         Ok(Box::new(theirs))
     }
 }
 
-/// Asks until a voter signs: without a quorum nobody could be judged either.
+/// Retries until a voter signs a certificate. Without a quorum no client could be authorized anyway.
 async fn signed(context: &Context) -> rustls::ServerConfig {
     loop {
         match made(context).await {
             Ok(made) => return made,
-            Err(error) => debug!(%error, "no certificate for the kubelet's port yet"),
+            Err(error) => debug!(%error, "no serving certificate for the kubelet API yet"),
         }
         tokio::time::sleep(SIGN_PAUSE).await;
     }
@@ -165,12 +168,12 @@ async fn signed(context: &Context) -> rustls::ServerConfig {
 async fn made(context: &Context) -> Result<rustls::ServerConfig, Error> {
     let (chain, key) = certificate::kubelet(context).await?;
     let key = rustls_pki_types::PrivatePkcs8KeyDer::from(key.to_pkcs8()).into();
-    // Whose certificate a client has is for the API to say.
+    // Accept any client certificate here. It is verified later, by a voter.
     Ok(tls::config(chain.into_iter().map(Into::into).collect(), key, tls::anybody())?)
 }
 
 impl Handler for NodePort {
-    /// The certificate of a client that has one.
+    /// The client's certificate, if it presented one.
     type Session = Option<Vec<u8>>;
 
     fn connected(&self, peer: Peer) -> Option<Vec<u8>> {

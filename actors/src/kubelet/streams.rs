@@ -1,7 +1,7 @@
-//! Streams of pods, wherever they run: the API server's way to every node. Main type: [`Nodes`].
+//! Gives the API server access to the logs, exec and port forwarding of pods on any node.
 //!
-//! This node's pods are served by its own runtime ([`Local`]); others' are asked for over `mesh/rpc/1` (`remote`), whose
-//! calls `serve` answers there. The caller table lets only voters call: they have judged the user.
+//! The local runtime serves this node's pods ([`LocalStreams`]). Other nodes' pods are requested over `mesh/rpc/1`
+//! (`remote`) and handled there by `serve`. Only voters may make these calls, because they have authorized the user.
 
 mod remote;
 mod serve;
@@ -22,10 +22,10 @@ pub use wire::METHODS;
 use crate::context::Context;
 use crate::membership::echo;
 
-/// How long a node is given to show that the connection to it stands; then it is asked all the same.
+/// Timeout of the ping that checks the connection to a node. The request is sent even if the ping fails.
 const ECHO_LIMIT: Duration = Duration::from_secs(1);
 
-/// All nodes that run pods.
+/// Routes stream requests to the node that runs the pod.
 pub struct Nodes {
     context: Arc<Context>,
 }
@@ -37,7 +37,7 @@ enum Way {
 }
 
 impl Nodes {
-    /// The nodes as the node of this context reaches them.
+    /// Creates a router for this node.
     pub fn new(context: Arc<Context>) -> Self {
         Self { context }
     }
@@ -48,10 +48,10 @@ impl Nodes {
         }
         let peers = self.context.peers.load();
         let node = peers.iter().find(|peer| peer.name == place.node).map(|peer| peer.id);
-        let missing = || StreamError::Unreachable(format!("node {:?} is no member of this cluster", place.node));
+        let missing = || StreamError::Unreachable(format!("node {:?} is not a member of this cluster", place.node));
         let node = node.ok_or_else(missing)?;
-        // A connection to a process that has ended stands until its successor refuses a packet. That must not be one of a command, which
-        // cannot be sent twice.
+        // A connection to a process that has exited appears open until its successor rejects a packet. Ping first, so
+        // that the rejected packet is not a command, which must not be retried.
         let _ = echo::ask(&self.context, node, ECHO_LIMIT).await;
         Ok(Way::There(node))
     }

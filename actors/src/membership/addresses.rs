@@ -42,13 +42,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// This node's addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct OwnAddresses {
-    /// What it has now.
+    /// The addresses that the node has now.
     current: Addresses,
-    /// What its member record says.
+    /// The addresses in its member record.
     recorded: Addresses,
 }
 
-/// The addresses that this node has now, which its record may not show yet.
+/// Returns this node's current addresses, which its member record may not show yet.
 pub(crate) fn current(context: &Context, feed: &Feed) -> Option<Addresses> {
     let recorded = Addresses::of(feed.member(context.id())?);
     Some(select::addresses(&context.config, &recorded, &reserved(feed), &select::Kernel(&context.home)))

@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_worker_cannot_have_another_node_marked() {
+    fn worker_cannot_report_another_node() {
         let rows =
             [(1, Role::Worker, true), (2, Role::Worker, false), (2, Role::Standby, false), (2, Role::Voter, true)];
         for (caller, role, expected) in rows {
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_marked_only_after_failing_for_the_whole_grace_period_while_the_cluster_works() {
+    fn marks_node_only_after_grace_period_with_quorum() {
         let (mut outage, start) = (Outage::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         // The second of a report, whether the voter could confirm a read, and the second since which the node is marked.

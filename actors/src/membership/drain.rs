@@ -1,9 +1,10 @@
-//! Empties this node of its pods before it leaves, as `kubectl drain` does: it is cordoned, and its pods are evicted, so
-//! that PodDisruptionBudgets are respected. Main function: [`pass`], to be repeated until nothing is left. All is asked of
-//! the API as this node itself, which may evict only what runs here. Who goes is decided by `judge`.
-//! Spec: <https://kubernetes.io/docs/tasks/administer-cluster/safely-drain-node/>.
+//! Drains this node before it leaves, like `kubectl drain`: cordons it and evicts its pods, respecting
+//! PodDisruptionBudgets. Requests use the node's own identity, which may evict only local pods.
 //!
-//! Nothing is remembered between passes: each looks at the pods anew, so one that was cut short is simply repeated.
+//! Call [`pass`] repeatedly until no pods are left. No state is kept between passes, so an interrupted pass can simply
+//! be repeated.
+//!
+//! See <https://kubernetes.io/docs/tasks/administer-cluster/safely-drain-node/>.
 
 use api::kinds::{node::NODE, pod::POD, read::items};
 use api::meta;
@@ -20,45 +21,45 @@ mod judge;
 
 pub use judge::{Options, Reason};
 
-/// Evictions under way at a time: each may wait for its budget's turn.
+/// Concurrent evictions. Each may wait for its disruption budget.
 const AT_ONCE: usize = 8;
 
-/// Why a node cannot be emptied.
+/// An error while draining a node.
 #[derive(Debug, thiserror::Error)]
 pub enum DrainError {
-    /// Some pods would be lost, and nobody said that they may be.
+    /// Some pods or their data would be lost, and the options do not allow that.
     #[error("{}", refusals(.0))]
     Refused(Vec<(Reason, Vec<String>)>),
-    /// The API did not answer, or refused.
+    /// An API request failed.
     #[error("{what}")]
     Api {
-        /// What was asked for.
+        /// Description of the failed step.
         what: String,
-        /// Why not.
+        /// The API error.
         #[source]
         source: ApiError,
     },
 }
 
-/// What a pass did; pods are named `namespace/name`.
+/// The result of one pass. Pods are named `namespace/name`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Pass {
-    /// Told to end, now.
+    /// Pods evicted in this pass.
     pub evicted: Vec<String>,
-    /// May not end yet, and why.
+    /// Pods that cannot be evicted yet, with the reason.
     pub refused: Vec<(String, String)>,
-    /// Are to end, and are still here; the refused among them.
+    /// Pods that must go and still exist, including those in `refused`.
     pub left: Vec<String>,
-    /// Stay until the node's end, and why.
+    /// Pods that stay until the node is gone, with the reason.
     pub skipped: Vec<(String, String)>,
 }
 
-/// Cordons the node and asks every pod that is to go, and was not asked yet, to go. Before anything is changed it is seen
-/// whether all may.
+/// Cordons the node and evicts every pod that must go and is not already terminating. Checks all pods before changing
+/// anything.
 ///
 /// # Errors
-/// [`DrainError`]. A pod that may not go just now is no error but [`Pass::refused`].
+/// See [`DrainError`]. A pod that cannot be evicted yet is reported in [`Pass::refused`] instead.
 pub async fn pass(api: &Api, node: &str, options: Options) -> Result<Pass, DrainError> {
     let pods = pods(api, node).await?;
     let mut told = Pass::default();
@@ -91,7 +92,7 @@ pub async fn pass(api: &Api, node: &str, options: Options) -> Result<Pass, Drain
     Ok(told)
 }
 
-/// What came of asking a pod to go.
+/// The outcome of an eviction request.
 enum Asked {
     Goes,
     NotYet(String),
@@ -102,16 +103,16 @@ async fn pods(api: &Api, node: &str) -> Result<Vec<Value>, DrainError> {
     let selector = format!("spec.nodeName={node}");
     let listed = api.list(&POD, "", &[("fieldSelector", &selector)]).await;
     let listed =
-        listed.map_err(|source| DrainError::Api { what: format!("the pods of {node} are not listed"), source })?;
+        listed.map_err(|source| DrainError::Api { what: format!("failed to list the pods of {node}"), source })?;
     Ok(items(&listed, "/items").to_vec())
 }
 
-/// The scheduler brings no more pods. A node without a Node object has none.
+/// Marks the node unschedulable. A missing Node object is not an error.
 async fn cordon(api: &Api, node: &str) -> Result<(), DrainError> {
     let patch = json!({ "spec": { "unschedulable": true } });
     match api.patch(&NODE, "", node, "", &patch, PatchType::MergePatch).await {
         Err(error) if error.code() != 404 => {
-            Err(DrainError::Api { what: format!("node {node} is not cordoned"), source: error })
+            Err(DrainError::Api { what: format!("failed to cordon node {node}"), source: error })
         }
         _ => Ok(()),
     }
@@ -122,16 +123,16 @@ async fn evict(api: Api, pod: Value) -> Result<(String, Asked), DrainError> {
         "apiVersion": "policy/v1",
         "kind": "Eviction",
         "metadata": { "name": meta::name(&pod), "namespace": meta::namespace(&pod) },
-        // Another pod of this name is not the one that was judged.
+        // Do not evict a different pod of the same name.
         "deleteOptions": { "preconditions": { "uid": meta::uid(&pod) } },
     });
     let asked = match api.create_part(&POD, meta::namespace(&pod), meta::name(&pod), "eviction", &eviction).await {
         Ok(_) => Asked::Goes,
         Err(error) => match error.code() {
             404 => Asked::Gone,
-            // A budget, a pod that changed meanwhile, a cluster that is busy: all may be otherwise soon.
+            // A disruption budget, a concurrent change and an overloaded cluster are all temporary.
             409 | 429 | 500 | 503 | 504 => Asked::NotYet(error.to_string()),
-            _ => return Err(DrainError::Api { what: format!("pod {} is not evicted", name(&pod)), source: error }),
+            _ => return Err(DrainError::Api { what: format!("failed to evict pod {}", name(&pod)), source: error }),
         },
     };
     Ok((name(&pod), asked))

@@ -1,8 +1,8 @@
-//! Members that do not vote show voters that they live, and hear from them who does not. Main functions: [`send`], [`serve`].
+//! Heartbeats from non-voters to voters, whose responses list the unreachable members.
 //!
-//! A sign of life a second to each voter, however many members there are, and now and then a frame that is answered. Gossip costs the square of
-//! their number, so in a small cluster all members have a part in it, and in a large one voters only. What a late heartbeat means is judged in
-//! `liveness.rs`.
+//! Each non-voter sends every voter one heartbeat datagram per second, and less often a frame that gets a response.
+//! Gossip cost is quadratic in the number of participants, so all members gossip in a small cluster and only voters in
+//! a large one. The failure detector decides what a late heartbeat means.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,45 +22,47 @@ use tracing::debug;
 use crate::context::Context;
 use supervisor::Error;
 
-/// With more members than this only voters gossip.
+/// In a cluster with more members than this, only voters gossip.
 const GOSSIP_MAX: usize = 32;
 
-/// Between two signs of life; shorter than what a voter takes for fresh.
+/// Interval between heartbeats. Shorter than the time for which a voter considers one fresh.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Between two frames: who is silent is no news as a rule. A voter of an older release knows no other signs, and asks in between.
+/// Interval between requests for the unreachable members, which rarely change. A voter of an older release ignores the
+/// datagrams and probes the node in between.
 const ASK_PERIOD: Duration = Duration::from_secs(4);
 
-/// A voter that has not answered by then gets a new channel.
+/// Response timeout, after which the channel is reopened.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 
-/// How long a voter's word is good after its last answer.
+/// How long a voter's report stays valid after its last response.
 const WORD_LASTS: Duration = Duration::from_secs(7);
 
-/// Largest heartbeat, in bytes: a later release may say something with it.
+/// Maximum heartbeat size in bytes. A later release may add a payload.
 const HEARTBEAT_BYTES_MAX: usize = 1 << 10;
 
-/// Answer to a heartbeat: JSON, whose fields may grow. An empty frame says that all is as it was.
+/// The response to a heartbeat. Sent as JSON, which may gain fields. An empty frame means no change.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Answer {
-    /// Members that are not heard.
+    /// Unreachable members.
     silent: BTreeSet<NodeId>,
 }
 
-/// What voters said of late.
+/// Each voter's latest report of unreachable members.
 #[derive(Debug, Default)]
 pub(crate) struct Words(Mutex<BTreeMap<NodeId, (Instant, BTreeSet<NodeId>)>>);
 
 impl Words {
-    /// Who is silent, if any voter speaks. One voter's word counts, always the same one's while it speaks: they may disagree for a moment.
+    /// Returns the unreachable members according to the first voter with a fresh report. It uses the same voter while
+    /// that one responds, because voters may briefly disagree.
     pub(crate) fn silent(&self, now: Instant) -> Option<BTreeSet<NodeId>> {
         let words = self.0.lock();
         let word = words.values().find(|(at, _)| now.saturating_duration_since(*at) < WORD_LASTS);
         word.map(|(_, silent)| silent.clone())
     }
 
-    /// It does not answer: another one's word counts.
+    /// Drops the report of an unresponsive voter, so that another voter's report applies.
     fn forget(&self, voter: NodeId) {
         self.0.lock().remove(&voter);
     }
@@ -75,8 +77,8 @@ impl Words {
     }
 }
 
-/// Whether heartbeats take the place of gossip for those who do not vote; taken for granted until this node has heard of its cluster.
-/// Members that disagree for a moment do no harm: voters take both.
+/// Tracks whether heartbeats replace gossip for non-voters. This is assumed until the node has a membership feed.
+/// Members may briefly disagree, which is harmless because voters accept both.
 pub(crate) fn in_force(context: &Context) -> watch::Receiver<bool> {
     let mut feed = context.feed.subscribe();
     let now = |feed: &mut watch::Receiver<Option<Arc<crate::context::feed::Feed>>>| {
@@ -93,7 +95,7 @@ pub(crate) fn in_force(context: &Context) -> watch::Receiver<bool> {
     in_force
 }
 
-/// Shows this node to every voter for as long as it is none itself.
+/// Sends heartbeats to every voter while this node is not a voter.
 pub(crate) async fn send(context: Arc<Context>, words: Arc<Words>) {
     let (mut peers, mut in_force) = (context.peers.changes(), in_force(&context));
     let mut beating: BTreeMap<NodeId, JoinSet<()>> = BTreeMap::new();
@@ -118,7 +120,7 @@ pub(crate) async fn send(context: Arc<Context>, words: Arc<Words>) {
     }
 }
 
-/// The voters, unless this node is one.
+/// Returns the voters, or an empty set if this node is one.
 fn receivers(context: &Context) -> BTreeSet<NodeId> {
     let peers = context.peers.load();
     let voters: BTreeSet<_> = peers.voters().map(|peer| peer.id).collect();
@@ -126,11 +128,11 @@ fn receivers(context: &Context) -> BTreeSet<NodeId> {
 }
 
 async fn beat(context: Arc<Context>, voter: NodeId, words: Arc<Words>) {
-    // A voter that is slow to answer still hears that this node lives.
+    // Send the datagrams independently, so that a slow voter still learns that this node is alive.
     tokio::join!(pulse(&context, voter), ask(&context, voter, &words));
 }
 
-/// Where there is no connection beside which it can go, asking makes one.
+/// Sends heartbeat datagrams. They need an existing connection, which `poll` establishes.
 async fn pulse(context: &Context, voter: NodeId) {
     loop {
         context.endpoint.pulse(voter, Protocol::Rpc, 0);
@@ -141,7 +143,7 @@ async fn pulse(context: &Context, voter: NodeId) {
 async fn ask(context: &Context, voter: NodeId, words: &Words) {
     loop {
         if let Err(error) = ask_on(context, voter, words).await {
-            debug!(%voter, %error, "heartbeats begin anew");
+            debug!(%voter, %error, "restarting heartbeats");
             words.forget(voter);
         }
         sleep(PERIOD).await;
@@ -152,14 +154,15 @@ async fn ask_on(context: &Context, voter: NodeId, words: &Words) -> Result<(), E
     let mut channel = context.endpoint.open(voter, Protocol::Rpc, HEARTBEAT).await?;
     loop {
         channel.send(&[]).await?;
-        let answer = timeout(ANSWER_LIMIT, channel.receive()).await??.ok_or("it hung up")?;
+        let answer = timeout(ANSWER_LIMIT, channel.receive()).await??.ok_or("the voter closed the stream")?;
         let answer = if answer.is_empty() { None } else { Some(serde_json::from_slice(&answer)?) };
         words.take(voter, answer, Instant::now());
         clock::tick(ASK_PERIOD).await;
     }
 }
 
-/// Answers [`net::calls::HEARTBEAT`]. Who is silent is gone through only after a change: there may be a thousand who ask each second.
+/// Handles [`net::calls::HEARTBEAT`]. The list of unreachable members is recomputed only after a change, because there
+/// may be a thousand clients.
 pub(crate) async fn serve(context: &Context, heard: &Heard, from: NodeId, mut channel: Channel) -> Result<(), Error> {
     let (mut live, mut members) = (context.liveness.live(), context.peers.changes());
     let mut is_news = true;
@@ -184,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_voter_that_speaks_says_who_lives() {
+    fn uses_report_of_first_responsive_voter() {
         let (words, start) = (Words::default(), Instant::now());
         let check = |after: u64, expect: &[u64]| {
             let silent = words.silent(start + Duration::from_secs(after));
@@ -210,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stored_answer_is_read_and_a_new_field_does_no_harm() {
+    fn parses_stored_response_and_ignores_new_fields() {
         let answer = Answer { silent: BTreeSet::from([NodeId(7)]) };
         let stored = serde_json::to_string(&answer).unwrap();
         assert_eq!(stored, r#"{"silent":["0000000000000007"]}"#);

@@ -1,4 +1,4 @@
-//! Decides who becomes a member, on a voter. The decision is [`membership::admit`]'s; this carries it out.
+//! Handles join requests on a voter. [`membership::admit`] makes the decision, and this module commits it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,21 +17,21 @@ use crate::context::feed::Feed;
 use crate::context::{Context, request_id, unix_now};
 use crate::pki::secrets::Secrets;
 
-/// Decisions overtaken by another voter's before this one gives way.
+/// Attempts before giving up when other voters' admissions keep winning the race.
 const TRIES: usize = 16;
 
-/// How long a member that is to be replaced may still be heard: one whose machine died a moment ago is, for about two
-/// seconds. Less than a decision may take (15 s).
+/// How long to wait for a member that is being replaced to become unreachable. Detecting a dead machine takes about two
+/// seconds. Shorter than the 15 s allowed for a decision.
 const SILENCE_PATIENCE: Duration = Duration::from_secs(8);
 
-/// When a joiner that found the cluster busy may ask again.
+/// Tells a joining node that the cluster is busy, and when to retry.
 const BUSY: JoinRefusal = JoinRefusal::Busy { retry_after_ms: 500 };
 
 /// Admits nodes on behalf of the cluster.
 pub struct Admission {
-    /// What this node has.
+    /// The node's shared state.
     pub context: Arc<Context>,
-    /// Held from a decision until it is carried out: of several at once all but one would be in vain.
+    /// Serializes admissions from decision to commit, because all but one of several concurrent ones would conflict.
     pub turn: Mutex<()>,
 }
 
@@ -91,7 +91,7 @@ impl Admission {
         Err(BUSY)
     }
 
-    /// Whether this member is heard, and goes on to be: it is not to be replaced then.
+    /// Returns whether the member stays reachable, in which case it must not be replaced.
     async fn is_alive(&self, holder: NodeId) -> bool {
         let mut changes = self.context.liveness.live();
         let silent = async {
@@ -105,13 +105,13 @@ impl Admission {
 
     async fn secrets(&self) -> Result<Secrets, JoinRefusal> {
         let view = self.context.view().await.map_err(|_| BUSY)?;
-        // One that voted once still has the key.
+        // A former voter still has the key, so check the role too.
         let votes = member::member(&view, self.context.id()).is_some_and(|member| member.role == Role::Voter);
         let Some(key) = self.context.cluster_key.borrow().clone().filter(|_| votes) else {
             return Err(elsewhere(&view));
         };
         Secrets::open(&view, &key).map_err(|error| {
-            warn!(%error, "node not admitted");
+            warn!(%error, "cannot admit a node");
             BUSY
         })
     }
@@ -142,7 +142,7 @@ impl Admission {
     }
 }
 
-/// A member as `net` knows it.
+/// Converts a member to the `net` crate's type.
 pub fn peer(member: &Member) -> Peer {
     Peer {
         id: member.id,
@@ -153,12 +153,12 @@ pub fn peer(member: &Member) -> Peer {
     }
 }
 
-/// Members as `net` knows them.
+/// Converts members to the `net` crate's type.
 pub(crate) fn peers(members: &[Arc<Member>]) -> Vec<Peer> {
     members.iter().map(|member| peer(member)).collect()
 }
 
-/// Former members as `net` knows them.
+/// Returns the former members as the `net` crate's type.
 pub(crate) fn removed(feed: &Feed) -> Vec<Removed> {
     feed.removed.iter().map(|(id, key)| Removed { id: *id, key: *key }).collect()
 }
@@ -180,7 +180,7 @@ fn candidate(request: &JoinRequest, key: KeyFingerprint, from: SocketAddr) -> Ca
     }
 }
 
-/// A joiner that does not know its address is reachable where it called from.
+/// Replaces an unspecified address with the IP that the request came from.
 fn specified(mut address: SocketAddr, from: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() {
         address.set_ip(from.ip());
@@ -190,7 +190,8 @@ fn specified(mut address: SocketAddr, from: SocketAddr) -> SocketAddr {
 
 fn alive(name: &str) -> JoinRefusal {
     JoinRefusal::Invalid(format!(
-        "node {name} is alive and is not replaced: give another --name; or run `mesh leave` there, or stop it, first"
+        "node {name} is alive and is not replaced: choose another --name, or first run `mesh leave` on it or \
+         stop it"
     ))
 }
 

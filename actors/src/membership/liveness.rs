@@ -1,9 +1,9 @@
-//! Finds out which members are silent: keeps the node's [`Liveness`](crate::silence::Liveness). Main function: `follow`.
+//! The failure detector, which keeps the node's `Liveness` up to date.
 //!
-//! Gossip is a rumour, which any member can forge: it may keep a dead one alive, or have a living one fall silent. A voter,
-//! which decides by it who is replaced and whose pods run elsewhere, believes it only as far as it fits what the member itself
-//! says: over a connection that its own key opened, to this voter or to another. Of members that send heartbeats there is no
-//! gossip: they are asked as soon as one is late.
+//! Any member can forge gossip, to keep a dead member alive or to declare a live one dead. Voters use liveness to
+//! replace voters and reschedule pods, so they trust gossip only as far as it agrees with direct, authenticated contact
+//! between the member and a voter. Members that send heartbeats do not gossip; they are probed as soon as a heartbeat
+//! is late.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -24,44 +24,45 @@ use crate::membership::echo;
 use crate::membership::heartbeats::Words;
 use supervisor::Error;
 
-/// A member that said something itself within so long is alive, whatever others say: two heartbeats, and what gossip takes to notice.
+/// A member with direct contact within this time is alive regardless of gossip. It covers two heartbeats and gossip's
+/// detection time.
 const FRESH: Duration = Duration::from_secs(2);
 
-/// How long a member's own word is good while gossip agrees with it. Each voter of a large cluster asks every other member
-/// that often.
+/// How long direct contact stays valid while gossip agrees with it. In a large cluster each voter probes every other
+/// member this often.
 const WORD_LASTS: Duration = Duration::from_secs(10);
 
-/// Until a member is asked again about which gossip says something else.
+/// Interval between probes of a member about which gossip disagrees.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
-/// How often it is looked whose word has grown old.
+/// Interval between scans for members that need a probe.
 const PERIOD: Duration = Duration::from_millis(500);
 
-/// The same while all live, and gossip says so: where it says otherwise, it tells at once.
+/// Scan interval while all members are alive and gossip agrees. A change in gossip triggers a scan immediately.
 const PERIOD_AT_REST: Duration = Duration::from_secs(1);
 
-/// A living member answers within so long; together with gossip's two seconds a death is known of in less than four.
+/// Probe timeout. With gossip's two seconds, a failure is detected in under four seconds.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 
-/// The other voters are asked too where a member has not answered by then: the path to it may be broken here alone.
+/// Delay before also probing through the other voters, in case only this node's path to the member is broken.
 const OTHERS_AFTER: Duration = Duration::from_millis(250);
 
-/// Members asked at once; the others have their turn in the next round.
+/// Maximum concurrent probes. Other members wait for the next scan.
 const QUESTIONS: usize = 128;
 
-/// What is to be done about a member.
+/// What to do about one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Judgement {
-    /// It is alive.
+    /// Mark it alive.
     Live,
-    /// It stays what it counts as.
+    /// Keep its current state.
     Same,
-    /// Ask it.
+    /// Probe it.
     Ask,
 }
 
-/// `rumour`: whether gossip says that it is alive; `live`: what it counts as; then how long ago it said something itself, and
-/// how long ago it was asked.
+/// Decides about one member from gossip's view, its current state (`live`), and the time since its last direct contact
+/// and its last probe.
 fn judge(rumour: bool, live: bool, heard: Option<Duration>, asked: Option<Duration>) -> Judgement {
     if heard.is_some_and(|age| age < FRESH) {
         return Judgement::Live;
@@ -73,8 +74,8 @@ fn judge(rumour: bool, live: bool, heard: Option<Duration>, asked: Option<Durati
     }
 }
 
-/// Keeps the node's `Liveness` until gossip ends. `rumours`: who is alive, as gossip has it; `heard`: who said something itself.
-/// `words`: what voters say to those who do not vote.
+/// Updates the node's `Liveness` until gossip stops. The inputs are the live members according to gossip, the times of
+/// direct contact, and the voters' reports to non-voters.
 pub(crate) async fn follow(
     context: Arc<Context>,
     mut rumours: watch::Receiver<BTreeSet<NodeId>>,
@@ -99,7 +100,7 @@ pub(crate) async fn follow(
             },
             Some(Ok((id, answers))) = witness.asking.join_next() => {
                 witness.take(id, answers, rumour.contains(&id));
-                // A look goes over all members: one after each of many answers would be too much.
+                // A scan covers all members, so do not run one after each of many responses.
                 witness.asking.is_empty()
             }
             () = &mut tick => true,
@@ -112,11 +113,12 @@ struct Witness {
     heard: Arc<Heard>,
     words: Arc<Words>,
     members: watch::Receiver<u64>,
-    /// Without a vote: who was silent by a voter's word and alive by rumour, at the last look.
+    /// On a non-voter: the unreachable members reported by a voter and the live members according to gossip, at the
+    /// last scan.
     repeated: Option<(Option<BTreeSet<NodeId>>, BTreeSet<NodeId>)>,
-    /// When members answered last.
+    /// When each member last responded to a probe.
     answered: BTreeMap<NodeId, Instant>,
-    /// When they were asked last.
+    /// When each member was last probed.
     asked: BTreeMap<NodeId, Instant>,
     asking: JoinSet<(NodeId, bool)>,
 }
@@ -154,7 +156,8 @@ impl Witness {
         self.context.liveness.note(live, Instant::now());
     }
 
-    /// Nothing is decided without a vote: what others say does. All members are gone through only where that is news.
+    /// On a non-voter, adopts the voters' reports and gossip, because it decides nothing itself. Iterates over the
+    /// members only after a change.
     fn repeat(&mut self, rumour: &BTreeSet<NodeId>) {
         let said = (self.words.silent(Instant::now()), rumour.clone());
         if !self.members.borrow_and_update().has_changed() && self.repeated.as_ref() == Some(&said) {
@@ -172,18 +175,18 @@ impl Witness {
         if answers {
             self.answered.insert(id, Instant::now());
         } else if self.heard.last(id) > asked {
-            return; // it has spoken since: only the answer was lost
+            return; // It has made contact since the probe, so only the response was lost.
         }
         let mut live = self.context.liveness.live().borrow().clone();
         let changed = if answers { live.insert(id) } else { live.remove(&id) };
         if changed {
-            // Where gossip says so too, it was silent before it was asked.
+            // If gossip agrees, the member was already unreachable when it was probed.
             self.context.liveness.note(live, asked.filter(|_| !rumour).unwrap_or_else(Instant::now));
         }
     }
 }
 
-/// Whether a member answers this node, or another voter.
+/// Returns whether a member responds to this node or to another voter.
 async fn answers(context: &Context, id: NodeId) -> bool {
     let own = async { echo::ask(context, id, ANSWER_LIMIT).await.is_ok() };
     let peers = context.peers.load();
@@ -210,13 +213,13 @@ async fn ask_voter(context: &Context, voter: NodeId, about: NodeId) -> Result<bo
         let mut channel = context.endpoint.open(voter, Protocol::Rpc, calls::ANSWERS).await?;
         channel.send(&serde_json::to_vec(&about)?).await?;
         channel.finish().await?;
-        let answer = channel.receive().await?.ok_or("it does not tell")?;
+        let answer = channel.receive().await?.ok_or("the voter sent no response")?;
         Ok(serde_json::from_slice(&answer)?)
     };
     timeout(ANSWER_LIMIT * 2, exchange).await?
 }
 
-/// Answers [`net::calls::ANSWERS`].
+/// Handles [`net::calls::ANSWERS`] by probing a member for another voter.
 pub(crate) async fn vouch(context: &Context, about: NodeId) -> bool {
     echo::ask(context, about, ANSWER_LIMIT).await.is_ok()
 }
@@ -228,11 +231,11 @@ mod tests {
     use crate::context::silence::Liveness;
 
     #[test]
-    fn a_member_is_silent_from_when_it_was_last_heard() {
+    fn member_is_unreachable_since_last_contact() {
         let liveness = Liveness::default();
         let mut changes = liveness.live();
         let [one, two] = [NodeId(1), NodeId(2)];
-        assert!(liveness.silence(one).is_some(), "never heard");
+        assert!(liveness.silence(one).is_some(), "never contacted");
         liveness.note([one, two].into(), Instant::now());
         assert_eq!((liveness.silence(one), liveness.silence(two)), (None, None));
         assert!(changes.has_changed().unwrap());
@@ -245,8 +248,8 @@ mod tests {
     }
 
     #[test]
-    fn a_rumour_alone_neither_kills_nor_keeps_alive() {
-        // Gossip, what it counts as, seconds since its own word and since it was asked.
+    fn gossip_alone_does_not_change_liveness() {
+        // Gossip's view, the current state, and seconds since the last contact and the last probe.
         let rows = [
             ("said to be dead, but it speaks", false, true, Some(1), None, Live),
             ("said to be dead, and silent for a moment", false, true, Some(3), None, Ask),

@@ -1,5 +1,5 @@
-//! Keeps the table of members, and what the disk remembers of it, equal to the replicated membership: from this node's
-//! own state where it holds the log, else asked of a voter.
+//! Keeps the peer table and its copy on disk in sync with the replicated membership. A node that holds the Raft log
+//! reads its own state; other nodes long-poll a voter.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,28 +25,28 @@ use crate::{
 use net_cluster::calls::{MEMBERS, MEMBERS_SINCE, SETTINGS};
 use supervisor::{Error, Next, Rules, Work};
 
-/// Asked again although nothing was heard.
+/// Resync interval.
 const PERIOD: Duration = Duration::from_secs(30);
 
-/// A node that has not heard a leader for this long asks the voters whether it still belongs to the Raft group.
+/// A node that has had no contact with a leader for this long asks the voters whether it is still in the Raft group.
 const LEFT_BEHIND: Duration = Duration::from_secs(2);
 
-/// One question, patience and a slow network included.
+/// Timeout of one request, covering the long poll and a slow network.
 const QUESTION_LIMIT: Duration = Duration::from_secs(25);
 
-/// Until it is said again what the cluster could not be told: an election may be on.
+/// Delay before retrying a failed write, which is usually due to an election.
 const TELL_AGAIN: Duration = Duration::from_secs(1);
 
-/// Saying how this node is set.
+/// Timeout for publishing this node's settings.
 const SETTINGS_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long members are not written down again after they were, for each of them: a file holds all, and hundreds may join at once.
-/// A node that restarts meanwhile hears the rest within a second.
+/// Minimum interval between writes of the member files, per member. Each file lists all members, and hundreds may join
+/// at once. A node that restarts in between catches up within a second.
 const WRITTEN_PER_MEMBER: Duration = Duration::from_millis(30);
 
 const _: () = assert!(FEED_PATIENCE.as_secs() < QUESTION_LIMIT.as_secs());
 
-/// How the host treats [`Peers`].
+/// Returns the supervision settings for [`Peers`].
 pub fn rules() -> Rules<()> {
     Rules { name: "peers", deadline: Duration::from_secs(60), resync: Some((PERIOD, vec![()])) }
 }
@@ -56,16 +56,16 @@ pub(crate) fn report_role(raft: &consensus::Node, feed: &Feed) {
     raft.set_in_group(feed.member(raft.id()).is_some_and(|member| member.role != Role::Worker), feed.revision);
 }
 
-/// See the file's head.
+/// The actor that follows the membership feed.
 pub struct Peers {
     context: Arc<Context>,
     seen: Mutex<Revision>,
-    /// When the disk was told last, and the revision it has.
+    /// Time and revision of the last write to disk.
     written: Mutex<Option<(Instant, Revision)>>,
 }
 
 impl Peers {
-    /// Serves the node of this context.
+    /// Creates the actor.
     pub fn new(context: Arc<Context>) -> Self {
         Self { context, seen: Mutex::default(), written: Mutex::default() }
     }
@@ -102,7 +102,8 @@ impl Peers {
         Ok(Next::After(if told { Duration::ZERO } else { TELL_AGAIN }))
     }
 
-    /// The known feed, if it is newer than this node's own state: the node is catching up, or gets the log no longer.
+    /// Returns the known feed if it is newer than this node's own state, because the node is catching up or no longer
+    /// receives the log.
     fn newer_than(&self, own: &Feed) -> Option<Arc<Feed>> {
         let is_newer = |known: &Arc<Feed>| known.incarnation == own.incarnation && known.revision > own.revision;
         self.context.feed.borrow().clone().filter(|known| is_newer(known) && self.context.leading().is_none())
@@ -114,37 +115,38 @@ impl Peers {
         }
     }
 
-    /// The newest history of the cluster heard of; see `mesh recover`.
+    /// Returns the latest known cluster incarnation; see `mesh recover`.
     fn incarnation(&self) -> u64 {
         self.context.feed.borrow().as_ref().map_or(0, |feed| feed.incarnation)
     }
 
-    /// Whether the log reaches this node, so that its own state is as new as it gets.
+    /// Returns whether this node receives the Raft log, so that its own state is current.
     fn holds_log(&self) -> bool {
         let status = self.context.raft.status();
         let id = self.context.id();
         status.voters.contains(&id) || status.learners.contains(&id)
     }
 
-    /// Asks the voters in turn until one returns a feed of at least this revision.
+    /// Queries the voters in turn until one returns a feed of at least this revision.
     async fn ask(&self, at_least: Revision) -> Result<Feed, Error> {
         let mut last = Error::from("no voter is known");
         for voter in self.voters() {
             match timeout(QUESTION_LIMIT, self.ask_one(voter)).await {
                 Ok(Ok(feed)) if feed.incarnation < self.incarnation() => {
-                    last = format!("{voter} knows of no recovery yet").into();
+                    last = format!("{voter} does not know about the recovery yet").into();
                 }
                 Ok(Ok(feed)) if feed.revision < at_least => last = format!("{voter} is behind this node").into(),
                 Ok(Ok(feed)) => return Ok(feed),
                 Ok(Err(error)) => last = error,
-                Err(_) => last = format!("{voter} gave no answer").into(),
+                Err(_) => last = format!("{voter} did not respond").into(),
             }
-            debug!(%voter, error = %last, "members not heard");
+            debug!(%voter, error = %last, "failed to fetch the membership feed");
         }
         Err(last)
     }
 
-    /// Asks for what is new; for all where nothing is known, something was missed, or the other runs a release that tells only all.
+    /// Requests an incremental update. Falls back to the full feed if there is no base, an update was missed, or the
+    /// voter's release has no incremental updates.
     async fn ask_one(&self, voter: NodeId) -> Result<Feed, Error> {
         let (seen, known) = (*self.seen.lock(), self.context.feed.borrow().clone());
         if let Some(known) = known.filter(|_| seen > Revision(0)) {
@@ -152,7 +154,7 @@ impl Peers {
             match news.map(|news| news.onto(&known)) {
                 Ok(Some(feed)) => return Ok(feed),
                 Ok(None) => return self.question(voter, MEMBERS, Revision(0)).await,
-                Err(error) => debug!(%voter, %error, "it tells no news"),
+                Err(error) => debug!(%voter, %error, "failed to fetch an incremental membership update"),
             }
         }
         self.question(voter, MEMBERS, seen).await
@@ -162,7 +164,7 @@ impl Peers {
         let mut channel = self.context.endpoint.open(voter, Protocol::Rpc, method).await?;
         channel.send(&serde_json::to_vec(&seen)?).await?;
         channel.finish().await?;
-        let answer = channel.receive().await?.ok_or("no answer")?;
+        let answer = channel.receive().await?.ok_or("the voter sent no response")?;
         Ok(serde_json::from_slice(&answer)?)
     }
 
@@ -170,13 +172,13 @@ impl Peers {
         let peers = self.context.peers.load();
         let voters = peers.voters().filter(|peer| peer.id != self.context.id());
         let mut voters: Vec<NodeId> = voters.map(|peer| peer.id).collect();
-        // Not all nodes ask the same one first.
+        // Spread the nodes' first choice across the voters.
         let first = self.context.id().0 as usize % voters.len().max(1);
         voters.rotate_left(first);
         voters
     }
 
-    /// Tells the node's other parts, where it is news. Returns what they have.
+    /// Publishes the feed to the rest of the node if it changed, and returns the published feed.
     fn publish(&self, mut feed: Feed) -> Arc<Feed> {
         report_role(&self.context.raft, &feed);
         let revision = feed.revision;
@@ -192,13 +194,13 @@ impl Peers {
             None => self.context.peers.replace(peers(&feed.members), &removed(&feed)),
         };
         for refused in refused {
-            warn!(%refused, "member not believed");
+            warn!(%refused, "ignoring an invalid member");
         }
         self.context.feed.send_replace(Some(feed.clone()));
         feed
     }
 
-    /// Has the disk remember it, unless it has just been told of another. Returns how long that has to wait, if it has.
+    /// Writes the feed to disk unless the last write was too recent. In that case, returns how long to wait.
     fn write(&self, feed: &Feed) -> Result<Option<Duration>, Error> {
         if let Some((at, revision)) = *self.written.lock() {
             if revision == feed.revision {
@@ -225,9 +227,9 @@ impl Peers {
 }
 
 impl Peers {
-    /// Says how this node is set, where the cluster has it otherwise: after a restart with other settings or another
-    /// release. What cannot be written now is said again soon, and must not keep the members from being heard; tells whether
-    /// nothing is left to say.
+    /// Publishes this node's settings if its member record differs, as after a restart with new settings or a new
+    /// release. Returns whether the record is up to date. A failure is retried soon and must not block the membership
+    /// feed.
     async fn tell_settings(&self, feed: &Feed) -> bool {
         let id = self.context.id();
         let Some(own) = feed.member(id) else { return true };
@@ -240,21 +242,21 @@ impl Peers {
         }
         let told = timeout(SETTINGS_LIMIT, self.settle(&settings)).await;
         match &told {
-            Ok(Ok(())) => info!(?settings, "told the cluster of other settings"),
-            Ok(Err(error)) => warn!(%error, ?settings, "the cluster was not told of other settings"),
-            Err(_) => warn!(?settings, "no voter took note of other settings"),
+            Ok(Ok(())) => info!(?settings, "updated this node's settings in the cluster"),
+            Ok(Err(error)) => warn!(%error, ?settings, "failed to update this node's settings in the cluster"),
+            Err(_) => warn!(?settings, "timed out updating this node's settings in the cluster"),
         }
         matches!(told, Ok(Ok(())))
     }
 
-    /// Tells whether it is as it should be.
+    /// Renews the node certificate if needed. Returns whether it is current.
     async fn renew_certificate(&self, feed: &Feed) -> bool {
         let renewed = certificate::renew(&self.context, feed).await;
-        renewed.inspect_err(|error| warn!(%error, "this node's certificate is not renewed yet")).is_ok()
+        renewed.inspect_err(|error| warn!(%error, "failed to renew this node's certificate; retrying")).is_ok()
     }
 
     async fn settle(&self, settings: &Settings) -> Result<(), Error> {
-        // Proposals are taken from voters only.
+        // Only voters may propose.
         if self.context.raft.status().voters.contains(&self.context.id()) {
             return settle(&self.context, self.context.id(), settings.clone()).await;
         }
@@ -262,7 +264,7 @@ impl Peers {
         let mut channel = self.context.endpoint.open(voter, Protocol::Rpc, SETTINGS).await?;
         channel.send(&serde_json::to_vec(settings)?).await?;
         channel.finish().await?;
-        channel.receive().await?.map(drop).ok_or_else(|| format!("{voter} did not take note").into())
+        channel.receive().await?.map(drop).ok_or_else(|| format!("{voter} did not confirm the update").into())
     }
 }
 

@@ -1,6 +1,8 @@
-//! Ends a membership for ever: of a member that asks itself ([`forget`]), and of one that others say is gone ([`remove`]).
-//! The record is marked here; the leader's [`crate::voters`] takes its vote away first, then removes it. What follows from
-//! it (Node object, pods, endpoints) is the controllers'. Leaves out the pods that still run on a machine removed alive.
+//! Permanently removes a member, either at its own request ([`forget`]) or at an operator's ([`remove`]).
+//!
+//! This module only marks the member record. The leader then demotes the member and deletes the record, and the
+//! controllers clean up its Node, pods and endpoints. Pods that still run on a forcibly removed machine are not handled
+//! here.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,57 +18,58 @@ use crate::context::Context;
 use crate::membership::voters::quorum;
 use supervisor::Error;
 
-/// How long [`forget`] waits until the member is forgotten: a vote is handed on, then a few writes.
+/// How long [`forget`] waits for the removal, which takes a voter change and a few writes.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Why a member was not removed.
+/// The reason why a member was not removed.
 #[derive(Debug, thiserror::Error)]
 pub enum RemoveError {
-    /// Nobody has this name or id.
+    /// No member has this name or ID.
     #[error("there is no member {asked:?}, only {known}")]
     Unknown {
-        /// What was asked for.
+        /// The requested name or ID.
         asked: String,
         /// Names of the members.
         known: String,
     },
-    /// It is the node that was asked.
-    #[error("{0} is this node: it leaves with `mesh leave`")]
+    /// The member is this node.
+    #[error("{0} is this node: use `mesh leave`")]
     Itself(String),
-    /// It is heard.
+    /// The member is reachable.
     #[error(
-        "node {0} is alive: run `mesh leave` there, which moves its pods away first; or remove it with --force, and what \
-         runs there is ended without a word"
+        "node {0} is alive: run `mesh leave` there, which drains its pods first; or remove it with --force, \
+         which stops its pods without draining"
     )]
     Alive(String),
-    /// The rest could not go on.
+    /// The remaining members could not keep a quorum.
     #[error(transparent)]
     Needed(#[from] Unremovable),
-    /// There is no quorum to decide on it.
-    #[error("nothing can be decided now, since too few voters are heard: start those that are off, then ask again")]
+    /// There is no quorum.
+    #[error("there is no quorum, because too few voters are reachable: start the voters that are down, then try again")]
     NoQuorum(#[source] Error),
-    /// The quorum did not change in time.
-    #[error("node {name} is marked as leaving, and is removed as soon as the quorum can change; see `mesh status`")]
+    /// The voter set did not change in time.
+    #[error("node {name} is marked as leaving, and will be removed as soon as the voter set can change; see `mesh \
+     status`")]
     Waiting {
-        /// Who.
+        /// The member's name.
         name: String,
-        /// What was waited for.
+        /// The error that ended the wait.
         #[source]
         source: Error,
     },
 }
 
-/// Removes the member of this name or id. `force` is for one that is alive.
+/// Removes the member with this name or ID. A reachable member requires `force`.
 ///
 /// # Errors
-/// [`RemoveError`] says why not, and what to do.
+/// Returns a [`RemoveError`] with the reason and a suggested fix.
 pub async fn remove(context: &Context, asked: &str, force: bool) -> Result<Member, RemoveError> {
     let read = context.raft.read(Freshness::Linearizable).await;
     let view = read.map_err(|error| RemoveError::NoQuorum(error.into()))?;
     let members = member::members(&view);
     let found = members.iter().find(|member| member.name == asked || member.id.to_string() == asked);
     let Some(leaver) = found else {
-        // Members come by id, which says nothing to people.
+        // Sort by name, because the order by ID means nothing to the user.
         let mut known: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
         known.sort_unstable();
         return Err(RemoveError::Unknown { asked: asked.to_owned(), known: known.join(", ") });
@@ -85,16 +88,16 @@ pub async fn remove(context: &Context, asked: &str, force: bool) -> Result<Membe
     Ok(leaver.clone())
 }
 
-/// Members that are not heard now.
+/// Returns the members that are currently unreachable.
 fn silent(context: &Context, members: &[Member]) -> BTreeSet<NodeId> {
     let others = members.iter().map(|member| member.id).filter(|id| *id != context.id());
     others.filter(|id| context.liveness.silence(*id).is_some()).collect()
 }
 
-/// Marks a member as leaving and waits until it is forgotten. One that is already is no error.
+/// Marks a member as leaving and waits until it is removed. Succeeds if it is already gone.
 ///
 /// # Errors
-/// Where there is no quorum, or it cannot change within [`PATIENCE`]; the mark stays.
+/// Fails if there is no quorum or the voter set does not change in time. The member stays marked.
 pub async fn forget(context: &Context, id: NodeId) -> Result<(), Error> {
     let view = context.view().await?;
     let Some(member) = member::member(&view, id) else { return Ok(()) };
@@ -109,7 +112,7 @@ pub async fn forget(context: &Context, id: NodeId) -> Result<(), Error> {
                 return Ok(());
             }
         }
-        Err(Error::from("this node lost the cluster"))
+        Err(Error::from("this node lost contact with the cluster"))
     };
     timeout(PATIENCE, gone).await?
 }

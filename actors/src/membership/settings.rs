@@ -7,20 +7,21 @@ use supervisor::Error;
 
 use crate::context::Context;
 
-/// What a member says of itself with [`SETTINGS`]: JSON, whose fields may grow. What is absent stays as it is.
+/// The settings that a member publishes with [`SETTINGS`]. Sent as JSON, which may gain fields. Absent fields are left
+/// unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Settings {
-    /// Its failure zone.
+    /// The member's failure zone.
     pub(crate) zone: Option<String>,
-    /// Whether it may vote.
+    /// Whether the member may become a voter.
     pub(crate) voter: Option<VoterPreference>,
-    /// The newest feature level that it knows.
+    /// The highest feature level that the member supports.
     pub(crate) features: Option<u32>,
 }
 
 impl Settings {
-    /// The member with these settings.
+    /// Returns `member` with these settings applied.
     pub(crate) fn applied(&self, member: &Member) -> Member {
         let mut member = member.clone();
         member.zone = self.zone.clone().unwrap_or(member.zone);
@@ -29,10 +30,10 @@ impl Settings {
     }
 }
 
-/// Writes down how a member is set, where that is news.
+/// Writes a member's settings if they changed.
 ///
 /// # Errors
-/// Where there is no quorum, the caller is no member, or its zone is no label's value.
+/// Fails if there is no quorum, `id` is not a member, or the zone is not a valid label value.
 pub(crate) async fn settle(context: &Context, id: NodeId, settings: Settings) -> Result<(), Error> {
     let view = context.view().await?;
     let key = keys::member(id);
@@ -48,7 +49,7 @@ pub(crate) async fn settle(context: &Context, id: NodeId, settings: Settings) ->
         return Ok(());
     }
     if !api::names::label_value(&set.zone).is_empty() {
-        return Err(format!("the zone {:?} is no value of a label", set.zone).into());
+        return Err(format!("the zone {:?} is not a valid label value", set.zone).into());
     }
     context.write(vec![Guard::Unchanged(key, record.modified)], ops).await
 }

@@ -1,6 +1,7 @@
-//! A voter's side of the feed: members that ask wait here until there is news. Main type: [`Teller`].
+//! The voter's side of the membership feed. Members long-poll here until the feed changes.
 //!
-//! One task follows the state for all of them: a watch for each would go through every write since he last asked.
+//! One task watches the store for all of them. A watch per member would replay every write since that member's last
+//! request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,36 +17,38 @@ use tokio::time::{sleep, timeout};
 use crate::context::Context;
 use crate::context::feed::{concerns_members, feed_scopes};
 
-/// How long a question waits for news.
+/// How long a request waits for a change.
 pub(crate) const FEED_PATIENCE: Duration = Duration::from_secs(20);
 
-/// How long news waits for more, for each member that is to hear it: a second in a cluster of a thousand. Each hears of it so often, and looks
-/// at all members then, so that what a second of joining costs a node does not grow with the cluster.
+/// Batching delay per member, which is one second in a cluster of 1,000. A node scans all members on each update, so
+/// this keeps its cost per second independent of the cluster's size.
 const GATHER_PER_MEMBER: Duration = Duration::from_millis(1);
 
-/// Where more members than these are news after that, a crowd is joining, and news waits so many times as long again.
+/// If more members than this have changed after the batching delay, nodes are joining in a burst, and the delay is
+/// extended by `BURST_DELAY_FACTOR` times.
 const CROWD: usize = 8;
 const CROWD_GATHERS: u32 = 4;
 
-/// The longest wait for more news: until it is over, a new member's pods are not reached. With [`FEED_PATIENCE`] it ends before the asker gives up.
+/// Maximum batching delay, during which a new member's pods are unreachable. Added to [`LONG_POLL_TIMEOUT`], it stays
+/// below the client's timeout.
 const GATHER_MAX: Duration = Duration::from_secs(4);
 
-/// Until a watch that has ended is begun anew.
+/// Delay before restarting a watch that ended.
 const REWATCH_PAUSE: Duration = Duration::from_millis(200);
 
-/// See the file's head.
+/// Lets requests wait for a change of the membership feed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Teller {
-    /// No feed of this node's state was another after this revision.
+    /// Revision of the last change that affects the membership feed.
     changed: watch::Sender<Revision>,
 }
 
 impl Teller {
-    /// Follows this node's state, for as long as it has a leader.
+    /// Watches this node's state whenever there is a leader.
     pub(crate) async fn follow(self, context: Arc<Context>) {
         let mut leadership = context.raft.leadership();
         loop {
-            // What was missed counts as news, also while no leader is to be had.
+            // Treat anything that may have been missed as a change, even while there is no leader.
             context.view().await.iter().for_each(|view| self.note(view.revision()));
             if leadership.wait_for(|now| now.leader.is_some()).await.is_err() {
                 return;
@@ -70,16 +73,16 @@ impl Teller {
         self.changed.send_modify(|changed| *changed = revision.max(*changed));
     }
 
-    /// The state once a feed of it is another than at that revision, or after a while.
+    /// Returns a view once the feed has changed after revision `seen`, or after the long-poll timeout.
     pub(crate) async fn news(&self, context: &Context, seen: Revision) -> Result<View, Error> {
-        // Who knows nothing yet cannot start without it.
+        // A node without a feed cannot start, so respond immediately.
         if seen == Revision(0) {
             return context.view().await;
         }
         let mut changes = self.changed.subscribe();
         let changed = async { changes.wait_for(|changed| *changed > seen).await.map(|changed| *changed) };
         if let Ok(changed) = timeout(FEED_PATIENCE, changed).await {
-            // Watches are told before views.
+            // Watches are notified before views are updated.
             context.raft.read(Freshness::AtLeast(changed?)).await?;
             gather(context, seen).await?;
         }
@@ -87,7 +90,7 @@ impl Teller {
     }
 }
 
-/// Where hundreds join at once, nobody is told of each.
+/// Waits to batch changes, so that hundreds of joins do not each cause an update.
 async fn gather(context: &Context, seen: Revision) -> Result<(), Error> {
     let [first, for_a_crowd] = gathers(context.peers.load().count());
     sleep(first).await;
@@ -97,7 +100,7 @@ async fn gather(context: &Context, seen: Revision) -> Result<(), Error> {
     Ok(())
 }
 
-/// How long news waits among so many members, and how much longer while a crowd joins.
+/// Returns the batching delay for a cluster of this size, and the extra delay during a burst.
 fn gathers(members: usize) -> [Duration; 2] {
     let first = (GATHER_PER_MEMBER * u32::try_from(members).unwrap_or(u32::MAX)).min(GATHER_MAX);
     [first, (first * CROWD_GATHERS).min(GATHER_MAX - first)]
@@ -108,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn news_waits_longer_among_many_and_four_seconds_at_most() {
+    fn batch_delay_grows_with_cluster_up_to_four_seconds() {
         for (members, expect) in [(3, [3, 12]), (500, [500, 2000]), (1000, [1000, 3000]), (9000, [4000, 0])] {
             assert_eq!(gathers(members), expect.map(Duration::from_millis), "{members}");
         }

@@ -1,5 +1,5 @@
-//! What `mesh upgrade` asks of a voter: what runs where, and that another member is emptied. Main type: [`MemberState`]. The API is that
-//! which the voter serves itself.
+//! The voter's side of `mesh upgrade`: reports each member's release and drains other members, using the voter's own
+//! API server.
 
 use std::sync::Arc;
 
@@ -16,54 +16,54 @@ use serde_json::{Value, json};
 use crate::context::Context;
 use crate::membership::drain::{self, Options, Pass};
 
-/// Before the release in what a kubelet says of its version.
+/// Precedes the Mesh release in a kubelet's version string.
 const MARK: &str = "+mesh.";
 
-/// Why there is no answer.
+/// An error in an upgrade request.
 #[derive(Debug, thiserror::Error)]
 pub enum UpgradeError {
     /// Only voters serve the API.
-    #[error("the API server of this node does not run: run this on a voter, see `mesh status`")]
+    #[error("this node's API server is not running: run this on a voter, see `mesh status`")]
     NotServing,
-    /// It refused.
-    #[error("the API refused")]
+    /// The API server rejected a request.
+    #[error("the API request failed")]
     Refused(#[from] ApiError),
-    /// Pods stay.
+    /// Draining the node failed.
     #[error(transparent)]
     Drain(#[from] drain::DrainError),
 }
 
-/// One member.
+/// The upgrade status of one member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberState {
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// Where others reach it.
+    /// Its IP address.
     pub address: String,
-    /// Its part in the quorum.
+    /// Its role.
     pub role: Role,
-    /// Whether it leads.
+    /// Whether it is the leader.
     pub leads: bool,
-    /// Whether gossip hears of it.
+    /// Whether it is reachable.
     pub heard: bool,
-    /// What it runs; absent where it is no node that runs pods.
+    /// Its Mesh release, or `None` if it has no Node object.
     pub release: Option<String>,
-    /// Whether it is ready for pods; absent as above.
+    /// Whether its Node is Ready, or `None` if it has no Node object.
     pub ready: Option<bool>,
 }
 
-/// All members, by name.
+/// Returns all members, sorted by name.
 ///
 /// # Errors
-/// [`UpgradeError`].
+/// See [`UpgradeError`].
 pub async fn members(context: &Context) -> Result<Vec<MemberState>, UpgradeError> {
     let client = client(context)?;
     let heard = context.liveness.live().borrow().clone();
     let leader = context.raft.status().leader;
     let mut members = Vec::new();
     for peer in context.peers.load().iter() {
-        // Who runs no pods has none.
+        // A member that runs no pods has no Node object.
         let node = found(client.get(&NODE, "", &peer.name).await)?;
         members.push(MemberState {
             name: peer.name.clone(),
@@ -79,23 +79,23 @@ pub async fn members(context: &Context) -> Result<Vec<MemberState>, UpgradeError
     Ok(members)
 }
 
-/// One pass of emptying another member, as that member would do it itself.
+/// Runs one drain pass for another member, with that member's identity.
 ///
 /// # Errors
-/// [`UpgradeError`].
+/// See [`UpgradeError`].
 pub async fn drain(context: &Arc<Context>, node: String, options: Options) -> Result<Pass, UpgradeError> {
     client(context)?;
     let serving = context.clone();
     let local = move || serving.api.borrow().as_ref().map(|serving| serving.server.client());
-    // Nobody else is asked: he would answer as this node.
+    // Do not fall back to other voters, which would treat the request as coming from this node.
     let members = Members::new(node.clone(), Arc::new(local), Arc::new(context.endpoint.clone()), Arc::new(Vec::new));
     Ok(drain::pass(&Api::new(Arc::new(members)), &node, options).await?)
 }
 
-/// Pods may come to a node again.
+/// Marks a node as schedulable again.
 ///
 /// # Errors
-/// [`UpgradeError`].
+/// See [`UpgradeError`].
 pub async fn uncordon(context: &Context, node: &str) -> Result<Value, UpgradeError> {
     let patch = json!({ "spec": { "unschedulable": null } });
     Ok(client(context)?.patch(&NODE, "", node, "", &patch, PatchType::MergePatch).await?)

@@ -1,6 +1,8 @@
-//! Keeps the quorum on the leader: 1 voter for 1-2 members, 3 for 3-4, 5 from 5 on, the feature level as high as all members know it, and members'
-//! pod ranges complete. Decided by [`membership::voters::plan`], [`membership::features::raise`] and [`membership::ranges::complete`]; run here.
-//! Deliberately one step a run: each is decided on what the former one left.
+//! Manages the voter set on the leader: 1 voter for 1-2 members, 3 for 3-4, and 5 for more. It also raises the feature
+//! level to what all members support, and assigns missing pod ranges.
+//!
+//! [`membership::voters::plan`], [`membership::features::raise`] and [`membership::ranges::complete`] make the
+//! decisions. Each run takes only one step, so that the next is based on its result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,22 +21,23 @@ use tracing::info;
 use crate::context::{Context, request_id};
 use supervisor::{Error, Next, Rules, Work};
 
-/// How often the quorum is looked at although nothing was heard; bounds how late a death is noticed.
+/// Resync interval. It bounds how late a dead voter is noticed.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// The same while all members are heard and keep up. That one falls silent is news by itself; that its disk was put back is not.
+/// Resync interval while all members are reachable and caught up. An unreachable member triggers a run by itself, but a
+/// rolled-back disk does not.
 const PERIOD_AT_REST: Duration = Duration::from_secs(5);
 
-/// Between two looks while a learner catches up.
+/// Resync interval while a learner is catching up.
 const CATCHING_UP: Duration = Duration::from_millis(50);
 
-/// How long a new voter may take to store the cluster key.
+/// Timeout for a new voter to store the cluster key.
 const HAND_OVER_LIMIT: Duration = Duration::from_secs(5);
 
-/// How the host treats [`Voters`].
+/// Supervision settings for [`Voters`].
 pub const RULES: Rules<()> = Rules { name: "voters", deadline: Duration::from_secs(30), resync: None };
 
-/// See the file's head.
+/// The actor that promotes, demotes and removes members.
 pub struct Voters {
     context: Arc<Context>,
     live: watch::Receiver<BTreeSet<NodeId>>,
@@ -42,7 +45,7 @@ pub struct Voters {
 }
 
 impl Voters {
-    /// Acts for the node of this context; `live`: who is heard.
+    /// Creates the actor. `live` is the set of reachable members.
     pub fn new(context: Arc<Context>, live: watch::Receiver<BTreeSet<NodeId>>) -> Self {
         Self { context, live, silent_since: Mutex::default() }
     }
@@ -66,12 +69,12 @@ impl Voters {
             self.complete_ranges(&view, &members, term).await?;
             return Ok(Next::After(self.pause(&quorum)));
         };
-        info!(?step, "quorum changes");
+        info!(?step, "changing the voter set");
         self.execute(step, &members, term).await?;
         Ok(Next::After(Duration::ZERO))
     }
 
-    /// Until the next look, where nothing is to be done now.
+    /// Returns the delay until the next run when there is nothing to do.
     fn pause(&self, quorum: &Quorum) -> Duration {
         if !quorum.learners.is_subset(&quorum.caught_up) {
             return CATCHING_UP;
@@ -83,7 +86,7 @@ impl Voters {
     async fn raise_features(&self, view: &View, members: &[Member], term: u64) -> Result<(), Error> {
         let (known, now) = (features::known(view), features::level(view));
         let Some(level) = features::raise(members.iter().map(|member| member.id), &known, now) else { return Ok(()) };
-        info!(from = now, to = level, "feature level rises");
+        info!(from = now, to = level, "raising the feature level");
         let (guard, op) = features::put_in_force(view, level);
         self.context.write(vec![Guard::Term(term), guard], vec![op]).await
     }
@@ -94,15 +97,15 @@ impl Voters {
         self.context.write(guards, ops).await
     }
 
-    /// Who joined before the cluster had a second family gets a range of it, too.
+    /// Assigns a pod range of the second IP family to members that joined before dual-stack was enabled.
     async fn complete_ranges(&self, view: &View, members: &[Member], term: u64) -> Result<(), Error> {
         let Some((mut guards, ops)) = ranges::complete(view, members) else { return Ok(()) };
-        info!("members get pod ranges of another family");
+        info!("assigning pod ranges of the second IP family");
         guards.push(Guard::Term(term));
         self.context.write(guards, ops).await
     }
 
-    /// Members that have been silent for so long as the settings say since this node leads.
+    /// Returns the members that have been unreachable for `voterFailureTimeout` while this node was the leader.
     fn dead(&self, members: &[Member]) -> BTreeSet<NodeId> {
         let dead_after = Duration::from_secs(self.context.config.voter_dead_seconds);
         let live = self.live.borrow().clone();
@@ -142,7 +145,7 @@ impl Voters {
         }
     }
 
-    /// A node that is about to vote must be able to open the cluster's secrets.
+    /// Sends the cluster key to a node before it becomes a voter, so that it can decrypt the cluster's secrets.
     async fn hand_over_key(&self, to: NodeId) -> Result<(), Error> {
         let key = self.context.cluster_key.borrow().clone().ok_or("this leader has no cluster key")?;
         let hand_over = async {
@@ -150,13 +153,13 @@ impl Voters {
             channel.send(&key.to_bytes()).await?;
             channel.finish().await?;
             let answer = channel.receive().await?;
-            answer.map(drop).ok_or_else(|| Error::from(format!("{to} did not take the cluster key")))
+            answer.map(drop).ok_or_else(|| Error::from(format!("{to} did not accept the cluster key")))
         };
         timeout(HAND_OVER_LIMIT, hand_over).await?
     }
 }
 
-/// The quorum as agreement tells it.
+/// Converts the Raft status to the planner's input.
 pub(crate) fn quorum(status: &consensus::Status) -> Quorum {
     let ready = status.followers.iter().filter(|follower| follower.caught_up && !follower.rewound);
     let rewound = status.followers.iter().filter(|follower| follower.rewound);
@@ -164,7 +167,8 @@ pub(crate) fn quorum(status: &consensus::Status) -> Quorum {
         leader: status.leader,
         voters: status.voters.clone(),
         learners: status.learners.clone(),
-        // The leader has the whole log, also where it is no voter: it was elected while its vote was being taken away.
+        // The leader has the whole log even if it is not a voter, which happens if it was elected during its own
+        // demotion.
         caught_up: ready.map(|follower| follower.id).chain(status.leader).collect(),
         rewound: rewound.map(|follower| follower.id).collect(),
     }
@@ -184,7 +188,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn a_leader_without_a_vote_has_the_whole_log() {
+    fn non_voting_leader_counts_as_caught_up() {
         let status = consensus::Status {
             leader: Some(NodeId(1)),
             voters: BTreeSet::from([NodeId(2), NodeId(3)]),

@@ -1,7 +1,7 @@
-//! What an API server's `/metrics` tells of elections, replication, disk, gossip and paths. Main type: `Reading`.
+//! Metrics about elections, replication, disk, gossip and overlay paths, served on the API server's `/metrics`.
 //!
-//! Read when somebody asks; only what happens in between is counted (`counts.rs`). Names are etcd's where it has one
-//! (<https://etcd.io/docs/v3.6/metrics/>). A node that is no voter has no API server, so what it sees is told by `mesh status`.
+//! Gauges are read at scrape time; only events between scrapes are counted continuously. Names follow etcd's where it
+//! has an equivalent (<https://etcd.io/docs/v3.6/metrics/>). A non-voter has no API server, so use `mesh status` there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -18,7 +18,7 @@ use tokio::sync::watch;
 
 use crate::context::Context;
 
-/// Counts until all that it follows has ended.
+/// Updates the counters until all watched channels close.
 pub(crate) async fn count(context: Arc<Context>, live: watch::Receiver<BTreeSet<NodeId>>) {
     let counts = &context.counts;
     tokio::join!(
@@ -28,7 +28,7 @@ pub(crate) async fn count(context: Arc<Context>, live: watch::Receiver<BTreeSet<
     );
 }
 
-/// Adds what each change counts for.
+/// Adds the weight of each change to a counter.
 async fn tally<T: Clone>(mut news: watch::Receiver<T>, into: &AtomicU64, worth: fn(&T, &T) -> usize) {
     let mut before = news.borrow_and_update().clone();
     while news.changed().await.is_ok() {
@@ -38,7 +38,7 @@ async fn tally<T: Clone>(mut news: watch::Receiver<T>, into: &AtomicU64, worth: 
     }
 }
 
-/// As etcd counts: a leader is known who was not, also where nobody was.
+/// Counts as etcd does: whenever a different leader becomes known, including after a time without one.
 fn leader_changes(before: &Leadership, now: &Leadership) -> usize {
     usize::from(now.leader.is_some() && now.leader != before.leader)
 }
@@ -58,16 +58,16 @@ fn number(count: usize) -> u64 {
     u64::try_from(count).unwrap_or(u64::MAX)
 }
 
-/// How things are at one moment.
+/// The metric values at one moment.
 #[derive(Debug, Default)]
 struct Reading {
     has_leader: bool,
     is_leader: bool,
     term: u64,
     applied: u64,
-    /// On the leader: how many entries each other member is behind.
+    /// On the leader: each other member's replication lag, in entries.
     lags: Vec<(String, u64)>,
-    /// Each member with its role, and whether it is heard.
+    /// Each member's name, role and reachability.
     members: Vec<(String, Role, bool)>,
     leader: Option<String>,
     heard: u64,
@@ -76,9 +76,9 @@ struct Reading {
     silences: u64,
     paths_lost: u64,
     differing: u64,
-    /// Bytes of stored objects, and how many there may be.
+    /// Size of the stored objects and the quota, in bytes.
     usage: (u64, u64),
-    /// Bytes of memory that the process holds, and hundredths of a second that it computed.
+    /// Resident memory in bytes, and CPU time in hundredths of a second.
     process: (u64, u64),
     timings: Timings,
 }
@@ -113,7 +113,7 @@ impl Reading {
     }
 }
 
-/// What the kernel says of this process, see proc(5).
+/// Returns this process's resident memory and CPU time. See proc(5).
 fn process() -> Option<(u64, u64)> {
     let [status, stat] = ["status", "stat"].map(|file| std::fs::read_to_string(format!("/proc/self/{file}")));
     Some((resident(&status.ok()?)?, computed(&stat.ok()?)?))
@@ -124,7 +124,8 @@ fn resident(status: &str) -> Option<u64> {
     Some(row.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
 }
 
-/// In ticks, which are hundredths of a second on every Linux. The process' name may have anything in it but its last parenthesis.
+/// Returns the CPU time in ticks, which are hundredths of a second on Linux. The process name can contain any
+/// character, so parsing starts after the last parenthesis.
 fn computed(stat: &str) -> Option<u64> {
     let mut rest = stat.rsplit_once(") ")?.1.split(' ').skip(11);
     let mut ticks = || rest.next()?.parse::<u64>().ok();
@@ -133,14 +134,14 @@ fn computed(stat: &str) -> Option<u64> {
 
 /// A metric without labels.
 struct Row {
-    /// Its name; the text format appends `_total` to a counter's.
+    /// The metric name. The text format appends `_total` for a counter.
     name: &'static str,
     help: &'static str,
     kind: MetricType,
     value: fn(&Reading) -> u64,
 }
 
-/// All metrics but [`COMPUTED`], [`MEMBER`], [`LEADER`], [`LAG`] and [`TIMES`].
+/// All metrics except [`CPU_SECONDS`], [`MEMBER`], [`LEADER`], [`LAG`] and [`HISTOGRAMS`].
 const ROWS: &[Row] = &[
     Row {
         name: "etcd_server_has_leader",
@@ -150,116 +151,118 @@ const ROWS: &[Row] = &[
     },
     Row {
         name: "etcd_server_is_leader",
-        help: "Whether this node leads",
+        help: "Whether this node is the leader",
         kind: MetricType::Gauge,
         value: |reading| reading.is_leader.into(),
     },
     Row {
         name: "etcd_server_leader_changes_seen",
-        help: "Leaders that came to be known",
+        help: "Number of leader changes seen",
         kind: MetricType::Counter,
         value: |reading| reading.leader_changes,
     },
     Row {
         name: "etcd_server_proposals_applied_total",
-        help: "Last entry applied",
+        help: "Index of the last applied log entry",
         kind: MetricType::Gauge,
         value: |reading| reading.applied,
     },
     Row {
         name: "etcd_mvcc_db_total_size_in_bytes",
-        help: "Bytes of stored objects",
+        help: "Total size of the stored objects in bytes",
         kind: MetricType::Gauge,
         value: |reading| reading.usage.0,
     },
     Row {
         name: "etcd_server_quota_backend_bytes",
-        help: "Bytes of stored objects past which writes are refused",
+        help: "Storage quota in bytes, above which writes are rejected",
         kind: MetricType::Gauge,
         value: |reading| reading.usage.1,
     },
     Row {
         name: "process_resident_memory_bytes",
-        help: "Memory that the process holds",
+        help: "Resident memory size in bytes",
         kind: MetricType::Gauge,
         value: |reading| reading.process.0,
     },
     Row {
         name: "mesh_consensus_term",
-        help: "Newest term seen; rises with every election",
+        help: "Highest Raft term seen; increases with every election",
         kind: MetricType::Gauge,
         value: |reading| reading.term,
     },
     Row {
         name: "mesh_gossip_members_reachable",
-        help: "Other members that are heard",
+        help: "Number of other members that are reachable",
         kind: MetricType::Gauge,
         value: |reading| reading.heard,
     },
     Row {
         name: "mesh_gossip_member_failures",
-        help: "Members that fell silent",
+        help: "Number of times that a member became unreachable",
         kind: MetricType::Counter,
         value: |reading| reading.silences,
     },
     Row {
         name: "mesh_dataplane_peers_reachable",
-        help: "Other members whose pods are reached",
+        help: "Number of other members whose pods are reachable",
         kind: MetricType::Gauge,
         value: |reading| reading.reached,
     },
     Row {
         name: "mesh_dataplane_path_failures",
-        help: "Paths that died: endpoints there left this node's Services, unless none or most would have",
+        help: "Number of overlay path failures; each withdraws the peer's endpoints from this node's Services, \
+         unless none or most peers remain",
         kind: MetricType::Counter,
         value: |reading| reading.paths_lost,
     },
     Row {
         name: "mesh_consensus_inconsistent_voters",
-        help: "Voters whose state differs from that of most; anything but 0 is an alarm",
+        help: "Number of voters whose state differs from the majority; alert if it is not 0",
         kind: MetricType::Gauge,
         value: |reading| reading.differing,
     },
 ];
 
-/// How long the process computed; the text format appends `_total`.
-const COMPUTED: (&str, &str) = ("process_cpu_seconds", "Processor time that the process used");
+/// CPU time of the process. The text format appends `_total`.
+const COMPUTED: (&str, &str) = ("process_cpu_seconds", "Total user and system CPU time in seconds");
 
-/// How far each other member is behind; on the leader only.
+/// Replication lag of each other member. Exported only by the leader.
 const LAG: (&str, &str) =
-    ("mesh_consensus_lag_entries", "Entries that a member has not got yet, as its leader sees it");
+    ("mesh_consensus_lag_entries", "Number of log entries that a member is behind, as seen by the leader");
 
-/// Who belongs, and who votes.
-const MEMBER: (&str, &str) = ("mesh_member_reachable", "Whether a member is heard, by its part in the quorum");
+/// The members, with their roles and reachability.
+const MEMBER: (&str, &str) = ("mesh_member_reachable", "Whether a member is reachable, by member and role");
 
-/// Who leads; nobody where it is missing.
-const LEADER: (&str, &str) = ("mesh_consensus_leader", "1 for the member that leads");
+/// The current leader. Absent if there is none.
+const LEADER: (&str, &str) = ("mesh_consensus_leader", "1 for the member that is the leader");
 
-/// A histogram without labels: its name, its help, and where it is.
+/// A histogram without labels: name, help text and accessor.
 type Times = (&'static str, &'static str, fn(&Timings) -> &Histogram);
 
-/// How long disk and state machine take. The state is in memory, so what etcd's backend commits is here an entry of the log.
+/// Disk and state machine latencies. The state is in memory, so the equivalent of etcd's backend commit is persisting a
+/// log entry.
 const TIMES: &[Times] = &[
-    ("etcd_disk_wal_fsync_duration_seconds", "One sync of the log", |timings| &timings.log_sync),
+    ("etcd_disk_wal_fsync_duration_seconds", "Latency of one fsync of the Raft log", |timings| &timings.log_sync),
     (
         "etcd_disk_backend_commit_duration_seconds",
-        "From an entry's append until it is on this node's disk",
+        "Time from appending an entry until it is durable on this node",
         |timings| &timings.log_commit,
     ),
-    ("etcd_server_apply_duration_seconds", "Applying what was committed together", |timings| &timings.apply),
-    ("etcd_debugging_snap_save_total_duration_seconds", "Writing one snapshot", |timings| &timings.snapshot),
+    ("etcd_server_apply_duration_seconds", "Time to apply one batch of committed entries", |timings| &timings.apply),
+    ("etcd_debugging_snap_save_total_duration_seconds", "Time to write one snapshot", |timings| &timings.snapshot),
 ];
 
-/// Reads whenever it is asked.
+/// A collector that samples the values at each scrape.
 struct Told(Box<dyn Fn() -> Reading + Send + Sync>);
 
 impl fmt::Debug for Told {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Told").finish_non_exhaustive()
+        f.debug_tuple("NodeCollector").finish_non_exhaustive()
     }
 }
 
-/// What this node tells on its API server's `/metrics`.
+/// Returns the collector of this node's metrics.
 pub(crate) fn collector(context: Arc<Context>) -> Box<dyn Collector> {
     Box::new(Told(Box::new(move || Reading::of(&context))))
 }
@@ -301,7 +304,7 @@ impl Collector for Told {
     }
 }
 
-/// As `mesh status -o json` has it.
+/// Returns the role as spelled in `mesh status -o json`.
 fn part(role: Role) -> &'static str {
     match role {
         Role::Worker => "worker",
@@ -340,7 +343,7 @@ mod tests {
     const B: NodeId = NodeId(2);
 
     #[test]
-    fn every_metric_is_told_under_its_name() {
+    fn exports_every_metric() {
         let lags = vec![("node-2".to_owned(), 3), ("node-3".to_owned(), 0)];
         let reading = move || Reading {
             has_leader: true,
@@ -402,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kernel_tells_what_the_process_uses() {
+    fn parses_process_usage() {
         assert_eq!(resident("Name:\tmesh\nVmRSS:\t    2048 kB\n"), Some(2 << 20));
         let stat = "7 (a) b) S 1 7 7 0 -1 4194304 5 0 0 0 120 30 0 0 20 0 9 0 8 1 2";
         assert_eq!(computed(stat), Some(150));
@@ -410,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_counts_when_it_comes_to_be_known() {
+    fn counts_each_newly_known_leader() {
         let led_by = |leader| Leadership { leader, ..Leadership::default() };
         for (before, now, expect) in
             [(None, Some(A), 1), (Some(A), Some(B), 1), (Some(A), Some(A), 0), (Some(A), None, 0), (None, None, 0)]
@@ -420,12 +423,12 @@ mod tests {
     }
 
     #[test]
-    fn members_and_paths_count_when_they_are_lost() {
+    fn counts_lost_members_and_paths() {
         assert_eq!([fallen_silent(&[A, B].into(), &[A].into()), fallen_silent(&[A].into(), &[A, B].into())], [1, 0]);
         let paths = |reached: &[(NodeId, bool)]| Some(reached.iter().copied().collect());
         let both = paths(&[(A, true), (B, true)]);
         assert_eq!(paths_lost(&both, &paths(&[(A, false), (B, true)])), 1);
-        // A member that is gone, and a data plane that does not tell, are no dead paths.
+        // A removed member and a data plane that does not report are not path failures.
         assert_eq!(
             [paths_lost(&both, &paths(&[(A, true)])), paths_lost(&both, &None), paths_lost(&None, &both)],
             [0; 3]

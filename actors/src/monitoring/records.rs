@@ -1,5 +1,6 @@
-//! What nodes keep of their past, asked by API servers: of this node's own files, or of another's by [`RECORDS`]. Main items: [`Archives`], the
-//! API server's way to all nodes, and [`serve`], which answers others.
+//! Queries of the monitoring history that each node stores locally. An API server reads its own node's files directly
+//! and queries other nodes with [`RECORDS`]. [`HistoryClient`] is the client, and [`serve`] handles other nodes'
+//! queries.
 
 mod events;
 mod figures;
@@ -24,22 +25,22 @@ pub(crate) use events::keep as keep_events;
 pub(crate) use figures::keep as keep_figures;
 use supervisor::Error;
 
-/// Bytes of a question: filters and namespaces.
+/// Maximum query size in bytes, including filters and namespaces.
 const QUESTION_BYTES_MAX: usize = 1 << 20;
 
-/// How long a caller may take to ask.
+/// Timeout for receiving the query.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A part of an answer, as it goes by.
+/// One chunk of a streamed response.
 type Part = Result<Bytes, RecordsError>;
 
-/// All nodes' records.
+/// Queries the monitoring history of any node.
 pub(crate) struct Archives {
     context: Arc<Context>,
 }
 
 impl Archives {
-    /// As the node of this context reaches them.
+    /// Creates a client.
     pub(crate) fn new(context: Arc<Context>) -> Self {
         Self { context }
     }
@@ -50,18 +51,18 @@ impl Archives {
         let mut channel = opened.map_err(|error| unreachable(&error))?;
         let question = serde_json::to_vec(question).map_err(|error| unreachable(&error))?;
         channel.send(&question).await.map_err(|error| unreachable(&error))?;
-        // The channel stays whole: the node ends when our side of it does.
+        // Keep both directions open: the node stops when our side closes.
         let parts = stream::unfold(Some(channel), |channel| async move {
             let mut channel = channel?;
             match channel.receive().await {
-                // One byte tells what follows; an older release hangs up without any.
+                // The first byte is the frame type. An older release closes the stream without sending one.
                 Ok(Some(frame)) if frame.first() == Some(&GOOD) => Some((Ok(frame.slice(1..)), Some(channel))),
                 Ok(Some(frame)) if frame.first() == Some(&END) => None,
                 Ok(Some(frame)) => {
                     let refused = serde_json::from_slice(frame.get(1..).unwrap_or_default());
-                    Some((Err(refused.unwrap_or_else(|_| RecordsError::Failed("it refused".into()))), None))
+                    Some((Err(refused.unwrap_or_else(|_| RecordsError::Failed("the node rejected the query".into()))), None))
                 }
-                Ok(None) => Some((Err(RecordsError::Unreachable("it hung up".into())), None)),
+                Ok(None) => Some((Err(RecordsError::Unreachable("the node closed the stream".into())), None)),
                 Err(error) => Some((Err(RecordsError::Unreachable(error.to_string())), None)),
             }
         });
@@ -85,12 +86,12 @@ impl Records for Archives {
             return Ok(answer(&self.context, question.clone()));
         }
         let id = self.context.peers.load().iter().find(|peer| peer.name == node).map(|peer| peer.id);
-        let id = id.ok_or_else(|| RecordsError::Unreachable("it is no member of this cluster".into()))?;
+        let id = id.ok_or_else(|| RecordsError::Unreachable("it is not a member of this cluster".into()))?;
         self.ask_other(id, question).await
     }
 }
 
-/// What a frame between nodes begins with.
+/// Frame types, sent as the first byte of each frame.
 const GOOD: u8 = 0;
 const REFUSED: u8 = 1;
 const END: u8 = 2;
@@ -104,13 +105,13 @@ fn answer(context: &Arc<Context>, question: Question) -> BoxStream<'static, Part
     }
 }
 
-/// Answers an API server elsewhere, until it has all or hangs up.
+/// Streams the response to another node's API server until it is complete or the client disconnects.
 ///
 /// # Errors
-/// Where the question is none, or the channel breaks.
+/// Fails if the query is malformed or the channel fails.
 pub(crate) async fn serve(context: &Arc<Context>, mut channel: Channel) -> Result<(), Error> {
     let question = timeout(QUESTION_TIMEOUT, channel.receive_within(QUESTION_BYTES_MAX)).await??;
-    let question = serde_json::from_slice(&question.ok_or("no question")?)?;
+    let question = serde_json::from_slice(&question.ok_or("no query received")?)?;
     let mut parts = answer(context, question);
     let (mut receiver, mut sender) = channel.split();
     let sending = async {
@@ -128,7 +129,7 @@ pub(crate) async fn serve(context: &Arc<Context>, mut channel: Channel) -> Resul
     };
     tokio::select! {
         sent = sending => sent,
-        // The caller sends nothing: what comes is his end.
+        // The client sends nothing more, so any result means that it has disconnected.
         _ = receiver.receive() => Ok(()),
     }
 }

@@ -1,5 +1,5 @@
-//! The questions between members that are not agreement's own: membership feed, leaving, the cluster key.
-//! Main type: [`Rpc`]. Which caller may ask what is the caller table's matter.
+//! Dispatches RPCs between members other than Raft's own, such as the membership feed, leaving and the cluster key. The
+//! caller table in `net` decides who may call each method.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ use crate::{
 };
 use supervisor::Error;
 
-/// Answered here; the rest is agreement's.
+/// The unary methods that [`Rpc::handle`] serves.
 const OURS: [Method; 14] = [
     MEMBERS,
     MEMBERS_SINCE,
@@ -49,23 +49,23 @@ const OURS: [Method; 14] = [
     ECHO,
 ];
 
-/// What is said of a state without a cluster.
-const UNFOUNDED: &str = "the cluster is not founded here";
+/// The error for a state without a cluster record.
+const UNFOUNDED: &str = "this node has no cluster record";
 
-/// Largest question, in bytes.
+/// Maximum request size, in bytes.
 const QUESTION_LIMIT: usize = 4 << 10;
 
-/// Serves [`net::Protocol::Rpc`]: ours here, the rest is agreement's.
+/// Serves [`net::Protocol::Rpc`], and passes unknown methods to Raft.
 pub struct Rpc {
-    /// What this node has.
+    /// The node's shared state.
     pub context: Arc<Context>,
-    /// When members were heard.
+    /// Time of the last direct contact with each member.
     pub heard: Arc<Heard>,
-    /// Has those wait who ask for members.
+    /// Serves long polls of the membership feed.
     pub(crate) teller: Teller,
-    /// Answers members' questions to the API.
+    /// Serves members' API requests.
     pub api: node_api::Server,
-    /// Answers what is not in this file.
+    /// Raft's RPC service.
     pub agreement: Arc<dyn Serve>,
 }
 
@@ -77,21 +77,21 @@ impl Serve for Rpc {
         if streams::METHODS.contains(&method.0) {
             return Box::pin(async move {
                 if let Err(error) = streams::serve(&self.context.streams, method, channel).await {
-                    debug!(?caller, ?method, %error, "stream broke");
+                    debug!(?caller, ?method, %error, "stream failed");
                 }
             });
         }
         if [FIND_IMAGE, IMAGE_PART].contains(&method) {
             return Box::pin(async move {
                 if let Err(error) = images::serve(&self.context, method, channel).await {
-                    debug!(?caller, ?method, %error, "image not given");
+                    debug!(?caller, ?method, %error, "failed to serve an image");
                 }
             });
         }
         if method == RECORDS {
             return Box::pin(async move {
                 if let Err(error) = records::serve(&self.context, channel).await {
-                    debug!(?caller, %error, "records not given");
+                    debug!(?caller, %error, "failed to serve a monitoring query");
                 }
             });
         }
@@ -115,14 +115,14 @@ impl Serve for Rpc {
         if method == ROUTES {
             return Box::pin(async move {
                 if let Err(error) = routes::serve(&self.context, caller, channel).await {
-                    debug!(?caller, %error, "routes are no longer told");
+                    debug!(?caller, %error, "the route stream ended");
                 }
             });
         }
         if method == REMOVE_VOLUME {
             return Box::pin(async move {
                 if let Err(error) = local_volumes::serve(&self.context, channel).await {
-                    debug!(?caller, %error, "volume not removed");
+                    debug!(?caller, %error, "failed to remove a volume");
                 }
             });
         }
@@ -131,7 +131,7 @@ impl Serve for Rpc {
         }
         Box::pin(async move {
             if let Err(error) = self.answer(caller, method, channel).await {
-                debug!(?caller, ?method, %error, "question not answered");
+                debug!(?caller, ?method, %error, "failed to handle a request");
             }
         })
     }
@@ -155,7 +155,7 @@ impl Rpc {
             (WHOSE, _) => serde_json::to_vec(&certificate::look_up(&self.context, &question).await?)?,
             (GIVE_KEY, _) => {
                 let held = self.context.cluster_key.borrow().clone().ok_or("this node has no cluster key")?;
-                let key = Secrets::key_of(&self.context.view().await?, &held).ok_or("this node has another one")?;
+                let key = Secrets::key_of(&self.context.view().await?, &held).ok_or("this node's cluster key is out of date")?;
                 key.to_bytes().to_vec()
             }
             (ROTATION, _) => serde_json::to_vec(&rotation::Known::here(&self.context))?,
@@ -187,7 +187,7 @@ impl Rpc {
                 let seen = serde_json::from_slice(&question)?;
                 serde_json::to_vec(&News::of(&self.teller.news(&self.context, seen).await?, seen).ok_or(UNFOUNDED)?)?
             }
-            _ => return Err("no such question".into()),
+            _ => return Err("unknown method".into()),
         };
         channel.send(&answer).await?;
         Ok(channel.finish().await?)
@@ -199,12 +199,12 @@ impl Rpc {
         if ours == Some(key) {
             return Ok(Vec::new());
         }
-        // One of an earlier time as a voter may have been replaced since, or the caller's may be about to be. Whichever opens the
-        // secrets is kept; see `cluster_key`.
+        // A key from an earlier time as a voter may have been rotated since, or the caller's may be about to be. Save
+        // both; whichever decrypts the secrets is kept later.
         let key = SealKey::from_bytes(key).succeeded_by(ours);
         cluster_key::save(&self.context.home, &key)?;
         self.context.cluster_key.send_replace(Some(key));
-        info!("took the cluster key, about to vote");
+        info!("received the cluster key before promotion to voter");
         Ok(Vec::new())
     }
 }

@@ -1,6 +1,8 @@
-//! This node's certificates. Between members only keys count; joiners look at the node's own, since their tokens pin the authority:
-//! [`renew`] keeps it one of that in force. Clients of the kubelet's port see one that the API's authority signed, except on
-//! workers: [`kubelet`].
+//! Obtains this node's certificates.
+//!
+//! Members authenticate each other by key alone. Joining nodes verify the node certificate, because their token pins
+//! the CA, so [`renew`] keeps it issued by the current CA. The kubelet port serves a certificate from the API CA,
+//! except on workers; see [`kubelet`].
 
 use std::time::Duration;
 
@@ -18,10 +20,10 @@ use crate::context::feed::Feed;
 use crate::pki::secrets::{CERTIFICATE_VALIDITY, Secrets};
 use supervisor::Error;
 
-/// How long a voter may take to sign, or to look at a certificate.
+/// Timeout for a voter to sign or verify a certificate.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
-/// A certificate and its authority's, in DER. JSON, whose fields may grow.
+/// A certificate and its CA's certificate, in DER. Sent as JSON, which may gain fields.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Signed {
@@ -29,13 +31,13 @@ pub(crate) struct Signed {
     authority: Vec<u8>,
 }
 
-/// Gets a new certificate where the cluster has another authority than this node's is of.
+/// Obtains a new node certificate if the cluster's node CA has changed.
 ///
 /// # Errors
-/// Where no voter signs one now.
+/// Fails if no voter can sign it now.
 pub(crate) async fn renew(context: &Context, feed: &Feed) -> Result<(), Error> {
     let wanted = feed.authorities.map(|authorities| authorities.node);
-    // All members are read with it.
+    // Read the membership file only if needed, because it lists all members.
     let Some(mut known) = wanted.and_then(|_| context.home.membership().transpose()).transpose()? else {
         return Ok(());
     };
@@ -48,12 +50,12 @@ pub(crate) async fn renew(context: &Context, feed: &Feed) -> Result<(), Error> {
         Err(_) => ask(context, calls::CERTIFY, &request).await?,
     };
     if key::of_certificate(&signed.authority) != wanted {
-        return Err("it is of an authority that this node has not heard of yet".into());
+        return Err("the certificate was issued by a CA that this node does not know yet".into());
     }
     context.endpoint.set_certificate(signed.certificate.clone(), signed.authority.clone())?;
     (known.certificate, known.authority) = (signed.certificate, signed.authority);
     context.home.save_membership(&known)?;
-    info!("this node has a certificate of the cluster's new authority");
+    info!("renewed the node certificate with the cluster's new CA");
     Ok(())
 }
 
@@ -65,7 +67,7 @@ async fn ask<T: DeserializeOwned>(context: &Context, call: Method, request: &[u8
             let mut channel = context.endpoint.open(voter.id, Protocol::Rpc, call).await?;
             channel.send(request).await?;
             channel.finish().await?;
-            let answer = channel.receive().await?.ok_or("it does not answer that")?;
+            let answer = channel.receive().await?.ok_or("the voter sent no response")?;
             Ok::<T, Error>(serde_json::from_slice(&answer)?)
         };
         match timeout(ANSWER_LIMIT, asked).await {
@@ -77,10 +79,10 @@ async fn ask<T: DeserializeOwned>(context: &Context, call: Method, request: &[u8
     Err(last)
 }
 
-/// A certificate, leaf first, for the port of this node's kubelet, with its key.
+/// Returns a serving certificate chain (leaf first) and key for the kubelet port.
 ///
 /// # Errors
-/// Where no voter signs one now.
+/// Fails if no voter can sign it now.
 pub(crate) async fn kubelet(context: &Context) -> Result<(Vec<Vec<u8>>, KeyPairP256), Error> {
     let key = KeyPairP256::generate()?;
     let request = csr(&key)?;
@@ -91,11 +93,11 @@ pub(crate) async fn kubelet(context: &Context) -> Result<(Vec<Vec<u8>>, KeyPairP
     Ok((vec![signed.certificate, signed.authority], key))
 }
 
-/// Signs it, on a voter: for the names that the cluster knows the member by.
+/// Signs a kubelet serving certificate for the member's recorded name and addresses. Runs on a voter.
 pub(crate) async fn sign_kubelet(context: &Context, id: NodeId, request: &[u8]) -> Result<Signed, Error> {
-    // The member asks as soon as it sees its new address recorded, possibly by another voter.
+    // The member sends its request as soon as it sees its new address recorded, possibly by another voter.
     let view = context.newest_view().await?;
-    let held = context.cluster_key.borrow().clone().ok_or("this node holds no secrets")?;
+    let held = context.cluster_key.borrow().clone().ok_or("this node does not hold the cluster key")?;
     let member = member::member(&view, id).ok_or("no such member")?;
     let authority = match member.voter {
         // Every member's name and addresses are also the API server's, and a worker chooses its own. With a certificate of the API's
@@ -110,24 +112,25 @@ pub(crate) async fn sign_kubelet(context: &Context, id: NodeId, request: &[u8]) 
     Ok(Signed { certificate, authority: authority.certificate().to_vec() })
 }
 
-/// Signs a member's certificate, on a voter: for the key that it joined with, and for no other.
+/// Signs a member's node certificate, only for the key that the member joined with. Runs on a voter.
 pub(crate) async fn sign(context: &Context, id: NodeId, request: &[u8]) -> Result<Signed, Error> {
     let view = context.view().await?;
-    let held = context.cluster_key.borrow().clone().ok_or("this node holds no secrets")?;
+    let held = context.cluster_key.borrow().clone().ok_or("this node does not hold the cluster key")?;
     let secrets = Secrets::open(&view, &held)?;
-    let cluster = member::cluster(&view).ok_or("the cluster is not founded here")?;
+    let cluster = member::cluster(&view).ok_or("this node has no cluster record")?;
     let member = member::member(&view, id).ok_or("no such member")?;
     if csr_fingerprint(request) != Some(member.key) {
-        return Err("the request is for another key than the member's".into());
+        return Err("the request's key does not match the member's key".into());
     }
     let certificate = secrets.node_certificate(&cluster.id, id, &member.name, request)?;
     Ok(Signed { certificate, authority: secrets.node.certificate().to_vec() })
 }
 
-/// Who has proven himself to this node by a certificate, as reviews tell of users; nobody where it does not count.
+/// Returns the user that a client certificate authenticates, as a `UserInfo` object, or `None` if the certificate is
+/// invalid or revoked.
 ///
 /// # Errors
-/// Where no voter answers.
+/// Fails if no voter responds.
 pub(crate) async fn whose(context: &Context, certificate: &[u8]) -> Result<Option<Value>, Error> {
     match look_up(context, certificate).await {
         Ok(user) => Ok(user),
@@ -135,10 +138,10 @@ pub(crate) async fn whose(context: &Context, certificate: &[u8]) -> Result<Optio
     }
 }
 
-/// The same, on a voter: it knows the authorities, and what was revoked.
+/// Implements [`authenticate`] on a voter, which knows the CAs and the revocations.
 pub(crate) async fn look_up(context: &Context, certificate: &[u8]) -> Result<Option<Value>, Error> {
     let view = context.view().await?;
-    let held = context.cluster_key.borrow().clone().ok_or("this node holds no secrets")?;
+    let held = context.cluster_key.borrow().clone().ok_or("this node does not hold the cluster key")?;
     let revoked = Revoked { users: trust::revoked_users(&view), certificates: trust::revoked_certificates(&view) };
     let read = Secrets::open(&view, &held)?.client(certificate, clock::system())?;
     Ok(read.filter(|one| !revoked.covers(one)).map(|one| one.user.to_value()))

@@ -1,8 +1,8 @@
-//! The key that seals the cluster's secrets, on the disks of voters. Main function: [`keep`].
+//! Stores the cluster key, which encrypts the cluster's secrets, on the voters' disks.
 //!
-//! While it is replaced, its successor lies in the store, sealed under it: each voter writes that down beside the present key, so
-//! that it is on many disks before anything is sealed under it alone. A voter that was down all the while has neither: it asks
-//! another one, which knows it by its own key and by its role.
+//! During rotation the next key is in the store, encrypted with the current one. Each voter saves it beside the current
+//! key, so it is on several disks before anything depends on it. A voter that was down for the whole rotation has
+//! neither key. It requests the key from another voter, which authenticates it by its node key and role.
 
 use std::io::ErrorKind;
 
@@ -18,25 +18,25 @@ use crate::home::{CLUSTER_KEY, Home, HomeError, KeyBytes};
 use crate::pki::secrets::{NEXT, Secrets};
 use supervisor::Error;
 
-/// Name of the successor's file.
+/// File name of the next key.
 const SUCCESSOR: &str = "cluster.key.next";
 
-/// Name of the secret that is the successor.
+/// Name of the secret that holds the next key.
 pub(crate) const SECRET: &str = "cluster-key";
 
-/// How long another voter may take to answer.
+/// Timeout of a request to another voter.
 const ANSWER_LIMIT: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// What the disk holds.
+/// Loads the cluster key and its successor from disk.
 ///
 /// # Errors
-/// [`HomeError`].
+/// Fails if a key file cannot be read.
 pub(crate) fn load(home: &Home) -> Result<Option<SealKey>, HomeError> {
     let successor = home.key(SUCCESSOR)?;
     Ok(home.key(CLUSTER_KEY)?.map(|key| SealKey::from_bytes(key).succeeded_by(successor)))
 }
 
-/// Writes the key first: whenever this is cut short, one of the two opens the secrets.
+/// Saves the current key first, so that after an interruption one of the two files still decrypts the secrets.
 pub(crate) fn save(home: &Home, key: &SealKey) -> Result<(), HomeError> {
     if home.key(CLUSTER_KEY)? != Some(key.to_bytes()) {
         home.save_key(CLUSTER_KEY, &key.to_bytes())?;
@@ -51,10 +51,10 @@ pub(crate) fn save(home: &Home, key: &SealKey) -> Result<(), HomeError> {
     home.save_key(SUCCESSOR, &successor.to_bytes())
 }
 
-/// Brings this voter's key to what the store says, and returns it.
+/// Updates this voter's key to match the store, and returns it.
 ///
 /// # Errors
-/// Where no key at hand opens the secrets, and no other voter has one that does.
+/// Fails if no local key decrypts the secrets and no other voter provides one that does.
 pub(crate) async fn keep(context: &Context, view: &View, held: SealKey) -> Result<SealKey, Error> {
     let key = match Secrets::key_of(view, &held) {
         Some(key) => key,
@@ -67,7 +67,7 @@ pub(crate) async fn keep(context: &Context, view: &View, held: SealKey) -> Resul
         info!(
             replaced = kept.to_bytes() != held.to_bytes(),
             successor = kept.successor().is_some(),
-            "cluster key kept"
+            "saved the cluster key"
         );
     }
     Ok(kept)
@@ -77,27 +77,28 @@ fn successor(view: &View, key: &SealKey) -> Result<Option<KeyBytes>, Error> {
     let at = keys::secret(&format!("{NEXT}{SECRET}"));
     let Some(record) = view.get(&at) else { return Ok(None) };
     let bytes = key.open(&at, &record.body.head)?;
-    Ok(Some(bytes.try_into().map_err(|_| "the cluster key's successor is no key")?))
+    Ok(Some(bytes.try_into().map_err(|_| "the next cluster key has an invalid length")?))
 }
 
-/// Takes the key from another voter, if it opens what this node's state holds.
+/// Fetches the key from another voter, and checks that it decrypts the local secrets.
 async fn fetch(context: &Context, view: &View) -> Result<SealKey, Error> {
     let peers = context.peers.load();
     for voter in peers.voters().filter(|peer| peer.id != context.id()) {
         let asked = async {
             let mut channel = context.endpoint.open(voter.id, Protocol::Rpc, calls::GIVE_KEY).await?;
             channel.finish().await?;
-            let key = channel.receive().await?.ok_or("it gives none")?;
+            let key = channel.receive().await?.ok_or("the voter sent no key")?;
             Ok::<_, Error>(SealKey::from_bytes(key.as_ref().try_into()?))
         };
         match timeout(ANSWER_LIMIT, asked).await {
             Ok(Ok(key)) if Secrets::key_of(view, &key).is_some() => return Ok(key),
             answer => {
-                debug!(voter = voter.name, error = ?answer.map(|answer| answer.err()), "no cluster key from there")
+                debug!(voter = voter.name, error = ?answer.map(|answer| answer.err()), "failed to fetch the cluster key from this voter")
             }
         }
     }
-    Err("this voter's cluster key opens the cluster's secrets no more, and no other voter has given it the present one"
+    Err("this voter's cluster key no longer decrypts the cluster's secrets, and no other voter has provided the \
+     current one"
         .into())
 }
 
@@ -106,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_disk_holds_the_key_and_its_successor() {
+    fn saves_key_and_successor() {
         let dir = tempfile::tempdir().unwrap();
         let home = Home::open(dir.path()).unwrap();
         assert_eq!(load(&home).unwrap(), None);

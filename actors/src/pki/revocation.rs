@@ -1,6 +1,8 @@
-//! Ends client certificates before their time. Main functions: [`user`], [`certificate`]. Every API server refuses them from its
-//! next request on; a watch or a shell that is open ends by itself. Certificates are issued valid from an hour ago on
-//! ([`net::ca`]), by which the old ones of a user are told from new ones.
+//! Revokes client certificates. Every API server rejects them from the next request on, and closes their open watches
+//! and shells.
+//!
+//! Certificates are backdated by one hour ([`net::ca`]). A user's revoked certificates are distinguished from newer
+//! ones by their start of validity.
 
 use auth::certificate::Certificate;
 use membership::trust::{RevokedCertificate, RevokedUser};
@@ -12,27 +14,27 @@ use crate::context::{Context, unix_now};
 use crate::pki::secrets::CERTIFICATE_VALIDITY;
 use supervisor::Error;
 
-/// How far our certificates reach into the past, in seconds.
+/// How far certificates are backdated, in seconds.
 const BACKDATED: i64 = net_cluster::ca::BACKDATE.as_secs() as i64;
 
-/// Ends all certificates that this user has until now.
+/// Revokes all certificates issued to a user so far.
 ///
 /// # Errors
-/// Where it cannot be written.
+/// Fails if the revocation cannot be written.
 pub async fn user(context: &Context, name: &str) -> Result<(), Error> {
     let view = level(context).await?;
     let key = format!("{}{name}", keys::REVOKED_USERS);
     let mut ops = passed(&view, unix_now());
     ops.push(member::put(key.into(), &RevokedUser { before: unix_now() - BACKDATED + 1 }));
     context.write(Vec::new(), ops).await?;
-    info!(user = name, "all certificates of a user are revoked");
+    info!(user = name, "revoked all certificates of a user");
     Ok(())
 }
 
-/// Ends one certificate, in DER; returns whose it is.
+/// Revokes one certificate, given in DER, and returns its user.
 ///
 /// # Errors
-/// Where it is none that names a user, or it cannot be written.
+/// Fails if it is not a client certificate or the revocation cannot be written.
 pub async fn certificate(context: &Context, der: &[u8]) -> Result<String, Error> {
     let view = level(context).await?;
     let read = Certificate::read(der)?;
@@ -41,12 +43,12 @@ pub async fn certificate(context: &Context, der: &[u8]) -> Result<String, Error>
     let mut ops = passed(&view, unix_now());
     ops.push(member::put(format!("{}{}", keys::REVOKED_CERTIFICATES, read.id).into(), &record));
     context.write(Vec::new(), ops).await?;
-    info!(user, id = read.id, "a certificate is revoked");
+    info!(user, id = read.id, "revoked a certificate");
     Ok(user)
 }
 
-/// From which time on a new certificate of this user is to be valid, so that none of his old ones is: now, but in the second of a
-/// revocation.
+/// Returns the issue time for a user's new certificate. This is `now`, except within the second of a revocation, when
+/// it is moved forward so that the new certificate is not revoked too.
 pub fn valid_from(view: &View, user: &str, now: std::time::SystemTime) -> std::time::SystemTime {
     let before = membership::trust::revoked_users(view).get(user).copied();
     let earliest = before.and_then(|before| u64::try_from(before + BACKDATED).ok());
@@ -58,11 +60,11 @@ async fn level(context: &Context) -> Result<View, Error> {
     let view = context.view().await?;
     match features::level(&view) >= features::TRUST {
         true => Ok(view),
-        false => Err("not all members know of revoked certificates: run this release on each of them first".into()),
+        false => Err("not all members support certificate revocation: upgrade each of them to this release first".into()),
     }
 }
 
-/// Takes away records of certificates that have ended by themselves.
+/// Returns the operations that delete revocation records of expired certificates.
 fn passed(view: &View, now: i64) -> Vec<Op> {
     let validity = CERTIFICATE_VALIDITY.as_secs() as i64;
     let users = view.range(keys::REVOKED_USERS, None);

@@ -1,10 +1,10 @@
-//! Replaces the cluster's authorities while everything runs: those of nodes, of the API and of front proxies, the key of
-//! ServiceAccount tokens, and the cluster key that seals them all. Main functions: [`begin`], [`finish`], [`needs`].
+//! Rotates the cluster's CAs and keys without downtime: the node, API and front-proxy CAs, the ServiceAccount signing
+//! key, and the cluster key that encrypts them.
 //!
-//! [`begin`] puts new ones beside the old. Voters trust both, sign tokens by the new key, and tell clients of both authorities;
-//! kubelets renew the tokens of their pods, the leader those in Secrets. API servers keep their certificates of the old
-//! authority, and join tokens pin the old one of nodes, until [`finish`] drops it. That is refused while something is known to
-//! live by the old ones.
+//! [`begin`] adds new ones next to the old. Voters then trust both, sign tokens with the new key and publish both CAs.
+//! Kubelets renew their pods' tokens, and the leader renews those in Secrets. API servers keep their certificates from
+//! the old CA, and join tokens pin the old node CA, until [`finish`] removes it. Finishing is rejected while
+//! [`blockers`] finds anything that still depends on the old ones.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -31,30 +31,30 @@ use crate::pki::secret_tokens;
 use crate::pki::secrets::{NAMES, NEXT, Secrets, sealed};
 use supervisor::Error;
 
-/// How long everything has to hear of new authorities, in seconds: API servers look every 10 s, kubelets renew tokens and files
+/// Time allowed for new CAs to propagate, in seconds. API servers check every 10 s, and kubelets renew tokens and files
 /// within a minute.
 pub const HEARD_SECONDS: i64 = 180;
 
-/// How long another voter may take to answer.
+/// Timeout of a request to another voter.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
-/// Names told of one reason; the others are counted.
+/// Maximum names listed per blocker. The rest are counted.
 const NAMES_TOLD: usize = 5;
 
-/// Why authorities are not replaced.
+/// The reason why a rotation step failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RotationError {
-    /// Not all members would understand.
-    #[error("not all members know how authorities are replaced: run this release on each of them first")]
+    /// Some members do not support rotation.
+    #[error("not all members support CA rotation: upgrade each of them to this release first")]
     Level,
-    /// There are new ones already.
-    #[error("authorities are being replaced already: `mesh rotate status` tells how far that is")]
+    /// A rotation is already in progress.
+    #[error("a CA rotation is already in progress: see `mesh rotate status`")]
     UnderWay,
-    /// There are no new ones.
-    #[error("no authorities are being replaced: begin with `mesh rotate begin`")]
+    /// No rotation is in progress.
+    #[error("no CA rotation is in progress: start one with `mesh rotate begin`")]
     Idle,
-    /// Something lives by the old ones.
-    #[error("the old authorities are still needed:\n{}\nhelp these first, or end them with --force", list(.0))]
+    /// The old CAs or keys are still in use.
+    #[error("the old CAs and keys are still needed:\n{}\nresolve these first, or use --force to cut off their access", list(.0))]
     Needed(Vec<String>),
     /// The cluster could not be read or written.
     #[error(transparent)]
@@ -65,10 +65,10 @@ fn list(needs: &[String]) -> String {
     needs.iter().map(|need| format!("- {need}")).collect::<Vec<_>>().join("\n")
 }
 
-/// Puts new authorities beside the old.
+/// Adds new CAs and keys next to the old ones.
 ///
 /// # Errors
-/// [`RotationError`].
+/// See [`RotationError`].
 pub async fn begin(context: &Context) -> Result<(), RotationError> {
     let (view, key) = held(context).await?;
     if features::level(&view) < features::TRUST {
@@ -77,7 +77,7 @@ pub async fn begin(context: &Context) -> Result<(), RotationError> {
     if trust::rotation(&view).is_some() {
         return Err(RotationError::UnderWay);
     }
-    let cluster = member::cluster(&view).ok_or_else(|| Error::from("the cluster is not founded here"))?;
+    let cluster = member::cluster(&view).ok_or_else(|| Error::from("this node has no cluster record"))?;
     let next = Secrets::create(&cluster.id, clock::system()).map_err(Error::from)?;
     let successor = SealKey::random(&mut rand::rng()).to_bytes();
     let mut ops = vec![member::put(keys::ROTATION.into(), &Rotation { begun: unix_now() })];
@@ -85,14 +85,14 @@ pub async fn begin(context: &Context) -> Result<(), RotationError> {
     let name = format!("{NEXT}{SECRET}");
     ops.push(put_secret(&name, sealed(&key, &name, &successor)));
     context.write(vec![Guard::Absent(keys::ROTATION.into()), unchanged(&view)], ops).await?;
-    info!("new authorities are trusted beside the old");
+    info!("CA rotation started: the old and new CAs are both trusted");
     Ok(())
 }
 
-/// Drops the old authorities. `force`: also where something lives by them.
+/// Removes the old CAs and keys. With `force`, does so even if they are still in use.
 ///
 /// # Errors
-/// [`RotationError`].
+/// See [`RotationError`].
 pub async fn finish(context: &Context, force: bool) -> Result<(), RotationError> {
     let needs = needs(context).await?.ok_or(RotationError::Idle)?;
     if !force && !needs.is_empty() {
@@ -101,33 +101,33 @@ pub async fn finish(context: &Context, force: bool) -> Result<(), RotationError>
     let (view, key) = held(context).await?;
     let next = Secrets::open(&view, &key).map_err(Error::from)?.next.ok_or(RotationError::Idle)?;
     let successor =
-        key.successor().ok_or_else(|| Error::from("this voter has not heard of the next cluster key yet"))?;
+        key.successor().ok_or_else(|| Error::from("this voter does not have the next cluster key yet"))?;
     let others = ask_voters(context).await;
-    // Sealed under a key that few disks hold, the secrets could be lost with them.
+    // If only a few disks hold the new key, losing them would lose the secrets.
     let holders = 1 + others.values().flatten().filter(|known| known.has_successor).count();
     if holders * 2 <= others.len() + 1 {
-        return Err(Error::from("most voters have not heard of the next cluster key yet: start them first").into());
+        return Err(Error::from("a majority of the voters does not have the next cluster key yet: start them first").into());
     }
     let now = Authorities { node: next.secrets.node.fingerprint(), since: next.begun };
     let mut ops = vec![Op::Delete(keys::ROTATION.into()), member::put(keys::AUTHORITIES.into(), &now)];
     ops.extend(next.secrets.seal(&successor).into_iter().map(|(name, sealed)| put_secret(name, sealed)));
     ops.extend(without_next());
-    // They pin the old authority: no joiner could use them.
+    // Join tokens pin the old CA, so they are no longer usable.
     ops.extend(token::tokens(&view).into_iter().map(|token| Op::Delete(keys::token(&token.id))));
     context.write(vec![unchanged_at(&view, keys::ROTATION), unchanged(&view)], ops).await?;
-    info!(force, "the old authorities are dropped");
+    info!(force, "CA rotation finished: the old CAs were removed");
     Ok(())
 }
 
-/// Takes away what lies beside the secrets in force.
+/// Returns the operations that delete the staged next secrets.
 pub(crate) fn without_next() -> impl Iterator<Item = Op> {
     NAMES.into_iter().chain([SECRET]).map(|name| Op::Delete(keys::secret(&format!("{NEXT}{name}"))))
 }
 
-/// Why the old authorities cannot be dropped yet, for people; `None` where they have no successors.
+/// Describes what still depends on the old CAs. Returns `None` if no rotation is in progress.
 ///
 /// # Errors
-/// Where this node's state cannot be read.
+/// Fails if this node's state cannot be read.
 pub async fn needs(context: &Context) -> Result<Option<Vec<String>>, Error> {
     let view = context.view().await?;
     let Some(rotation) = trust::rotation(&view) else { return Ok(None) };
@@ -137,15 +137,15 @@ pub async fn needs(context: &Context) -> Result<Option<Vec<String>>, Error> {
     let mut needs = Vec::new();
     let left = rotation.begun + HEARD_SECONDS - now;
     if left > 0 {
-        needs.push(format!("nodes and pods are still hearing of the new ones: {left} s more"));
+        needs.push(format!("the new CAs are still propagating to nodes and pods: {left} s more"));
     }
     let tokens = token::tokens(&view).into_iter().filter(|token| token.usable(now)).map(|token| token.id);
-    needs.extend(named("join tokens pin the old authority of nodes (`mesh token revoke`)", tokens));
+    needs.extend(named("join tokens pin the old node CA (`mesh token revoke`)", tokens));
     let seen = merged(told.values().flatten());
     let behind = seen.iter().filter(|(_, seen)| seen.old > seen.new).map(|(user, _)| user.clone());
-    needs.extend(named("users came with old credentials last (`mesh kubeconfig` makes new ones)", behind));
+    needs.extend(named("users last connected with old credentials (`mesh kubeconfig` creates new ones)", behind));
     needs.extend(named(
-        "Secrets hold tokens of the old key (signed anew within a minute; make immutable ones anew)",
+        "Secrets hold tokens signed with the old key (re-signed within a minute; recreate immutable ones)",
         old_tokens(context, &view)?.into_iter(),
     ));
     let users = seen.keys().map(String::as_str).collect();
@@ -154,15 +154,15 @@ pub async fn needs(context: &Context) -> Result<Option<Vec<String>>, Error> {
     let pods = pods.filter(|pod| reads_old_authority(pod, &users, rotation.begun));
     let pods = pods.map(|pod| format!("{}/{}", meta::namespace(&pod), meta::name(&pod)));
     needs.extend(named(
-        "pods use the API and began before the new authority was told (`kubectl rollout restart`)",
+        "pods use the API and started before the new CA was published (`kubectl rollout restart`)",
         pods,
     ));
     Ok(Some(needs))
 }
 
-/// Secrets whose tokens end with the old key.
+/// Returns the Secrets whose tokens are signed with the old key.
 fn old_tokens(context: &Context, view: &View) -> Result<Vec<String>, Error> {
-    let key = context.cluster_key.borrow().clone().ok_or("this node holds no secrets of the cluster")?;
+    let key = context.cluster_key.borrow().clone().ok_or("this node does not hold the cluster key")?;
     let Some(next) = Secrets::open(view, &key)?.next else { return Ok(Vec::new()) };
     let signer = Signer::from_pem(&next.secrets.tokens.to_pem(), "")?;
     let secrets = secret_tokens::signed_by_others(view, &signer);
@@ -177,8 +177,8 @@ fn named(what: &str, names: impl Iterator<Item = String>) -> Option<String> {
     (!names.is_empty()).then(|| format!("{what}: {told}{more}"))
 }
 
-/// Whether a pod of one of these users has a container that began before its file of authorities had the new one. Most clients
-/// read it once.
+/// Returns whether the pod runs as one of `users` and has a container that started before its CA bundle included the
+/// new CA. Most clients read the bundle only once.
 fn reads_old_authority(pod: &Value, users: &BTreeSet<&str>, begun: i64) -> bool {
     let account = Some(text(pod, "/spec/serviceAccountName")).filter(|name| !name.is_empty()).unwrap_or("default");
     let user = auth::user::service_account_name(meta::namespace(pod), account);
@@ -191,13 +191,13 @@ fn reads_old_authority(pod: &Value, users: &BTreeSet<&str>, begun: i64) -> bool 
             .any(|status| before(&began(status), begun + HEARD_SECONDS / 2))
 }
 
-/// What a voter knows of a replacement that is under way. JSON, whose fields may grow.
+/// One voter's view of a rotation in progress. Sent as JSON, which may gain fields.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Known {
     /// Whether its disk holds the next cluster key.
     has_successor: bool,
-    /// Users, and when they last came with old and with new credentials (Unix seconds).
+    /// When each user last authenticated with old and with new credentials, in Unix seconds.
     seen: BTreeMap<String, (i64, i64)>,
 }
 
@@ -211,7 +211,7 @@ impl Known {
     }
 }
 
-/// When each user last came to any of the voters with what.
+/// Merges the voters' records of each user's last use of old and new credentials.
 fn merged<'a>(told: impl Iterator<Item = &'a Known>) -> HashMap<String, Seen> {
     let mut all: HashMap<String, Seen> = HashMap::new();
     for (user, (old, new)) in told.flat_map(|known| &known.seen) {
@@ -221,7 +221,7 @@ fn merged<'a>(told: impl Iterator<Item = &'a Known>) -> HashMap<String, Seen> {
     all
 }
 
-/// The other voters' answers; `None` where one gives none.
+/// Queries the other voters. A voter that does not respond maps to `None`.
 async fn ask_voters(context: &Context) -> BTreeMap<NodeId, Option<Known>> {
     let peers = context.peers.load();
     let voters = peers.voters().filter(|peer| peer.id != context.id());
@@ -229,12 +229,12 @@ async fn ask_voters(context: &Context) -> BTreeMap<NodeId, Option<Known>> {
         let exchange = async {
             let mut channel = context.endpoint.open(voter.id, Protocol::Rpc, calls::ROTATION).await?;
             channel.finish().await?;
-            let answer = channel.receive().await?.ok_or("it does not tell")?;
+            let answer = channel.receive().await?.ok_or("the voter sent no response")?;
             Ok::<Known, Error>(serde_json::from_slice(&answer)?)
         };
         let answer = timeout(ANSWER_LIMIT, exchange).await.unwrap_or_else(|late| Err(late.into()));
         let answer = answer.inspect_err(
-            |error| warn!(voter = voter.name, %error, "it is not known who needs the old authorities there"),
+            |error| warn!(voter = voter.name, %error, "failed to query this voter for users of the old CAs"),
         );
         (voter.id, answer.ok())
     });
@@ -243,11 +243,11 @@ async fn ask_voters(context: &Context) -> BTreeMap<NodeId, Option<Known>> {
 
 async fn held(context: &Context) -> Result<(View, SealKey), Error> {
     let view = context.view().await?;
-    let key = context.cluster_key.borrow().clone().ok_or("this node holds no secrets of the cluster")?;
+    let key = context.cluster_key.borrow().clone().ok_or("this node does not hold the cluster key")?;
     Ok((view, key))
 }
 
-/// Of two that replace authorities at once, one wins.
+/// Returns a precondition that lets only one of two concurrent rotations succeed.
 fn unchanged(view: &View) -> Guard {
     unchanged_at(view, &keys::secret(NAMES[0]))
 }
@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_is_behind_until_he_comes_with_something_new_to_any_voter() {
+    fn user_blocks_until_new_credentials_reach_any_voter() {
         let known = |seen: &[(&str, (i64, i64))]| Known {
             has_successor: true,
             seen: seen.iter().map(|(user, seen)| ((*user).to_owned(), *seen)).collect(),
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_that_use_the_api_must_begin_anew() {
+    fn pods_using_api_must_restart() {
         let pod = |created: &str, began: &str| {
             json!({
                 "metadata": { "namespace": "ns", "name": "p", "creationTimestamp": created },
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn many_names_are_counted() {
+    fn counts_names_beyond_limit() {
         let names = |count: usize| (0..count).map(|number| number.to_string());
         assert_eq!(named("x", names(0)), None);
         assert_eq!(named("x", names(5)).unwrap(), "x: 0, 1, 2, 3, 4");

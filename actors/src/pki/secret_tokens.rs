@@ -1,8 +1,8 @@
-//! Signs the tokens that lie in Secrets (`kubernetes.io/service-account-token`) anew once another key signs tokens: they have no end,
-//! so nobody else would, and they end with their key. Runs on the leader. Main type: [`SecretTokens`].
+//! Re-signs the tokens in Secrets of type `kubernetes.io/service-account-token` after the signing key is rotated. They
+//! never expire, so nothing else renews them, and they would become invalid with the old key. Runs on the leader.
 //!
-//! Secrets without a token are the `service-account-token` controller's. Those that are immutable stay as they are;
-//! [`crate::rotation::needs`] names them.
+//! The `service-account-token` controller handles Secrets that have no token yet. Immutable Secrets are left unchanged
+//! and reported as blockers of the rotation.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,27 +25,27 @@ use crate::context::{Context, unix_now};
 use crate::{context::feed::SIGNED_SECONDS, pki::secrets::Secrets};
 use supervisor::{Error, Next, Rules, Work};
 
-/// As whom: the controller that fills these Secrets, with its rights.
+/// The service account of the controller that populates these Secrets, whose permissions apply.
 const ACCOUNT: (&str, &str) = ("kube-system", "service-account-token-controller");
 
-/// Field manager, as that of the controllers.
+/// Field manager, the same as for the other controllers.
 const MANAGER: &str = "kube-controller-manager";
 
-/// How often all are looked at while authorities are replaced: one may have been written back with its old token.
+/// Rescan interval during a rotation. A client may have written a Secret back with its old token.
 const PERIOD: Duration = Duration::from_secs(30);
 
-/// How the host treats [`SecretTokens`]. Each write waits for one commit; what was signed stays so if it takes longer.
+/// Supervision settings for [`SecretTokens`]. Each write waits for one commit, and progress is kept if the deadline
+/// passes.
 pub(crate) const RULES: Rules<()> = Rules { name: "secret-tokens", deadline: Duration::from_secs(120), resync: None };
 
-/// See the file's head.
+/// The actor that re-signs ServiceAccount token Secrets.
 pub(crate) struct SecretTokens {
     context: Arc<Context>,
-    /// The key by which all were found signed, once it has no successor.
+    /// The key that all tokens were found to be signed with, set once the rotation has finished.
     settled: Mutex<Option<KeyFingerprint>>,
 }
 
 impl SecretTokens {
-    /// Acts for the node of this context.
     pub(crate) fn new(context: Arc<Context>) -> Self {
         Self { context, settled: Mutex::default() }
     }
@@ -58,14 +58,14 @@ impl SecretTokens {
         let view = self.context.view().await?;
         let rotation = trust::rotation(&view);
         if rotation.is_none() && trust::authorities(&view).is_none() {
-            return Ok(Next::Done); // there was never another key
+            return Ok(Next::Done); // The key has never been rotated.
         }
-        // Until then, not all API servers take what the new key signs.
+        // Until then, some API servers may reject tokens signed with the new key.
         let left = rotation.map_or(0, |rotation| rotation.begun + SIGNED_SECONDS - unix_now());
         if let Some(left) = u64::try_from(left).ok().filter(|left| *left > 0) {
             return Ok(Next::After(Duration::from_secs(left).min(PERIOD)));
         }
-        let held = self.context.cluster_key.borrow().clone().ok_or("this node holds no secrets of the cluster")?;
+        let held = self.context.cluster_key.borrow().clone().ok_or("this node does not hold the cluster key")?;
         let secrets = Secrets::open(&view, &held)?;
         let key = secrets.token_keys(clock::system()).0;
         if *self.settled.lock() == Some(key.fingerprint()) {
@@ -77,9 +77,9 @@ impl SecretTokens {
         Ok(if rotation.is_some() { Next::After(PERIOD) } else { Next::Done })
     }
 
-    /// Signs all that can be; one that cannot holds up no other, and is tried again.
+    /// Re-signs all Secrets that can be. A failure does not block the others and is retried.
     async fn sign(&self, signer: &Signer, secrets: Vec<Value>, term: u64) -> Result<(), Error> {
-        // One without its account's uid is completed by the controller first.
+        // A Secret without its ServiceAccount's UID is completed by the controller first.
         let ready = |secret: &Value| {
             let uid = meta::annotation(secret, ACCOUNT_UID).unwrap_or_default();
             !uid.is_empty() && !is_true(secret, "/immutable") && !meta::is_being_deleted(secret)
@@ -88,7 +88,7 @@ impl SecretTokens {
         if secrets.is_empty() {
             return Ok(());
         }
-        let serving = self.context.api.borrow().clone().ok_or("the API server does not run yet")?;
+        let serving = self.context.api.borrow().clone().ok_or("the API server is not running yet")?;
         let client = serving.server.client().of(User::service_account(ACCOUNT.0, ACCOUNT.1, ""), MANAGER).fenced(term);
         let (all, mut failed) = (secrets.len(), None);
         for secret in secrets {
@@ -97,7 +97,7 @@ impl SecretTokens {
         if let Some(error) = failed {
             return Err(error);
         }
-        info!(secrets = all, "the tokens in Secrets are signed by the new key");
+        info!(secrets = all, "re-signed the tokens in Secrets with the new key");
         Ok(())
     }
 }
@@ -108,10 +108,10 @@ async fn sign_one(client: &Client, signer: &Signer, mut secret: Value) -> Result
     Ok(())
 }
 
-/// The Secrets with a ServiceAccount's token that another key has signed. What is no signed token is its author's business.
+/// Returns the Secrets whose ServiceAccount token was signed with another key. Values that are not JWTs are ignored.
 pub(crate) fn signed_by_others(view: &View, signer: &Signer) -> Vec<Value> {
     let prefix = object::prefix(&SECRET, "");
-    // By the stored field: other Secrets may be many and large.
+    // Filter by the indexed field, because other Secrets may be numerous and large.
     let tokens = view.range(&prefix, None).filter(|record| record.fields.iter().any(|(_, value)| &**value == TOKEN));
     let is_others = |secret: &Value| {
         let token = String::from_utf8(decoded(secret, "token").unwrap_or_default()).unwrap_or_default();
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_tokens_of_another_key_are_signed_anew() {
+    fn resigns_only_tokens_of_another_key() {
         let signer = || Signer::from_pem(&KeyPairP256::generate().unwrap().to_pem(), "").unwrap();
         let (old, new, mut state) = (signer(), signer(), State::default());
         let mut add = |name: &str, kind: &str, signed_by: Option<&Signer>| {

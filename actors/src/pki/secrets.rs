@@ -1,5 +1,5 @@
-//! The cluster's secrets: made at founding, stored sealed by the cluster key, opened by voters. Main type: [`Secrets`].
-//! While they are replaced ([`crate::rotation`]), the new ones lie beside the old: both are trusted.
+//! The cluster's CAs and signing key. They are created at bootstrap, stored encrypted with the cluster key, and
+//! decrypted by voters. During a rotation the new ones are stored next to the old, and both are trusted.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -17,13 +17,15 @@ pub use kubeconfig::Holder;
 mod kubeconfig;
 use crate::context::feed::SETTLED_SECONDS;
 
-/// How long a certificate we issue to API clients and servers lives. Servers' are issued anew at each start and at half of it.
+/// Validity of certificates issued to API clients and servers. Server certificates are reissued at each start and after
+/// half this time.
 pub const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Names in one certificate of an API server, 32 KiB at most. Clients read 64 KiB; addresses, 6 or 18 bytes each, are all in the first.
+/// DNS names per API server certificate, at most 32 KiB. Clients accept 64 KiB. All IP addresses, at 6 or 18 bytes
+/// each, go into the first certificate.
 const NAMES_PER_CERTIFICATE: usize = 128;
 
-/// Separate keys for separate trust (**fixed early**).
+/// The cluster's CAs and keys, one for each trust domain.
 #[derive(Debug)]
 pub struct Secrets {
     /// Signs certificates between nodes.
@@ -34,32 +36,32 @@ pub struct Secrets {
     pub front_proxy: Ca,
     /// Signs ServiceAccount tokens.
     pub tokens: KeyPairP256,
-    /// What takes their place, while they are replaced.
+    /// The replacements, during a rotation.
     pub next: Option<Box<Next>>,
 }
 
-/// Secrets that are about to take others' place.
+/// The secrets that a rotation will switch to.
 #[derive(Debug)]
 pub struct Next {
-    /// These.
+    /// The new secrets.
     pub secrets: Secrets,
-    /// Since when they are there, in Unix seconds.
+    /// When the rotation started, in Unix seconds.
     pub begun: i64,
 }
 
-/// Why the secrets are not at hand.
+/// An error while creating or loading the secrets.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretsError {
-    /// Not in the store.
+    /// A secret is missing from the store.
     #[error("the cluster's secret {0:?} is missing")]
     Missing(&'static str),
-    /// Another cluster key, or damage.
+    /// Decryption failed because of a wrong cluster key or corruption.
     #[error(transparent)]
     Sealed(#[from] OpenError),
-    /// Not what it should be.
+    /// A CA is invalid or failed to issue a certificate.
     #[error(transparent)]
     Authority(#[from] CaError),
-    /// Not what it should be.
+    /// A key is invalid.
     #[error(transparent)]
     Key(#[from] KeyError),
 }
@@ -69,17 +71,17 @@ const API: &str = "api-ca";
 const FRONT_PROXY: &str = "front-proxy-ca";
 const TOKENS: &str = "service-account-key";
 
-/// All of them.
+/// The names of all secrets.
 pub(crate) const NAMES: [&str; 4] = [NODE, API, FRONT_PROXY, TOKENS];
 
-/// Stands before the names of those that are about to take the others' place.
+/// Name prefix of the secrets staged by a rotation.
 pub(crate) const NEXT: &str = "next-";
 
 impl Secrets {
-    /// Makes them for a new cluster.
+    /// Generates the secrets of a new cluster.
     ///
     /// # Errors
-    /// Where the system gives no randomness.
+    /// Fails if the system's random number generator fails.
     pub fn create(cluster: &str, now: SystemTime) -> Result<Self, SecretsError> {
         Ok(Self {
             node: Ca::create(CaKind::Node, cluster, now)?,
@@ -90,12 +92,12 @@ impl Secrets {
         })
     }
 
-    /// As they are stored: name and sealed bytes. The context is the key they are stored under.
+    /// Returns each secret's name and ciphertext. The store key is used as associated data.
     pub fn seal(&self, key: &SealKey) -> Vec<(&'static str, Vec<u8>)> {
         self.plain().map(|(name, bytes)| (name, sealed(key, name, &bytes))).into()
     }
 
-    /// As [`Secrets::seal`], to lie beside those whose place they are to take.
+    /// Like [`Secrets::seal`], under the names of staged secrets.
     pub(crate) fn seal_as_next(&self, key: &SealKey) -> Vec<(String, Vec<u8>)> {
         let named = self.plain().map(|(name, bytes)| (format!("{NEXT}{name}"), bytes));
         named.map(|(name, bytes)| (name.clone(), sealed(key, &name, &bytes))).into()
@@ -110,10 +112,10 @@ impl Secrets {
         ]
     }
 
-    /// Opens what the store holds.
+    /// Decrypts the secrets in the store.
     ///
     /// # Errors
-    /// [`SecretsError`].
+    /// See [`SecretsError`].
     pub fn open(view: &View, key: &SealKey) -> Result<Self, SecretsError> {
         let next = match trust::rotation(view) {
             Some(rotation) => {
@@ -139,16 +141,16 @@ impl Secrets {
         })
     }
 
-    /// Which of a key and its successor the secrets in force are sealed under.
+    /// Returns `key` or its successor, whichever decrypts the current secrets.
     pub fn key_of(view: &View, key: &SealKey) -> Option<SealKey> {
         let at = keys::secret(NODE);
         key.that_opens(&at, &view.get(&at)?.body.head)
     }
 
-    /// What one API server proves itself with and trusts.
+    /// Returns the certificates, keys and trust roots for one API server.
     ///
     /// # Errors
-    /// [`SecretsError::Authority`].
+    /// Fails if a certificate cannot be issued.
     pub fn for_api_server(
         &self,
         name: &str,
@@ -162,7 +164,7 @@ impl Secrets {
         let more_serving = parts.map(|part| self.serving(name, part.to_vec(), now)).collect::<Result<_, _>>()?;
         let authority = self.api.certificate();
         let (signer, other) = self.token_keys(now);
-        // Those servers read the new authority within moments; until then the old one is good.
+        // Aggregated API servers load the new CA shortly. Until then they accept the old one.
         let profile = Profile::FrontProxy { user: apiserver::bootstrap::FRONT_PROXY_USER.into() };
         let proxy = self.front_proxy.issue(&profile, now, CERTIFICATE_VALIDITY)?;
         let proxies = std::iter::once(&self.front_proxy).chain(self.next.iter().map(|next| &next.secrets.front_proxy));
@@ -185,7 +187,8 @@ impl Secrets {
         })
     }
 
-    /// By the old authority as long as there is one: some clients know no other yet.
+    /// Issues a serving certificate. It uses the old CA while that exists, because some clients do not trust the new
+    /// one yet.
     fn serving(&self, name: &str, sans: Vec<San>, now: SystemTime) -> Result<apiserver::Named, SecretsError> {
         let names = sans.iter().filter_map(|san| if let San::Dns(name) = san { Some(name.clone()) } else { None });
         let names = names.collect();
@@ -198,13 +201,14 @@ impl Secrets {
         })
     }
 
-    /// What an API server goes by, as fingerprints: another one means that it must be told anew.
+    /// Returns the fingerprints of the API CAs and the signing key. If they change, the API server must be
+    /// reconfigured.
     pub(crate) fn edition(&self, now: SystemTime) -> Vec<net_cluster::KeyFingerprint> {
         let signer = self.token_keys(now).0.fingerprint();
         self.api_authorities().map(Ca::fingerprint).chain([signer]).collect()
     }
 
-    /// The key that signs tokens now, and another one whose tokens are good.
+    /// Returns the current token signing key, and the other key whose tokens are also valid.
     pub(crate) fn token_keys(&self, now: SystemTime) -> (&KeyPairP256, Option<&KeyPairP256>) {
         let Some(next) = &self.next else { return (&self.tokens, None) };
         let now = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
@@ -214,15 +218,15 @@ impl Secrets {
         }
     }
 
-    /// The authorities of API servers and their clients that are trusted, the oldest first.
+    /// Returns the trusted API CAs, oldest first.
     fn api_authorities(&self) -> impl Iterator<Item = &Ca> {
         std::iter::once(&self.api).chain(self.next.iter().map(|next| &next.secrets.api))
     }
 
-    /// A client's certificate (DER) that one of them has signed and that is in time.
+    /// Parses a client certificate (DER) if a trusted API CA signed it and it is currently valid.
     ///
     /// # Errors
-    /// Where an authority is none.
+    /// Fails if a CA certificate is invalid.
     pub(crate) fn client(&self, certificate: &[u8], now: SystemTime) -> Result<Option<Certificate>, TlsError> {
         let roots: Vec<_> = self.api_authorities().map(|ca| ca.certificate().to_vec().into()).collect();
         let verifier = tls::signed_by(&roots)?;
@@ -231,27 +235,27 @@ impl Secrets {
         Ok(verified.ok().and_then(|_| Certificate::read(certificate).ok()))
     }
 
-    /// Those authorities, in PEM.
+    /// Returns the trusted API CAs as a PEM bundle.
     pub fn api_authority_pem(&self) -> String {
         self.api_authorities().map(|ca| pem("CERTIFICATE", ca.certificate())).collect()
     }
 
-    /// A member's certificate, for the key of its request.
+    /// Issues a member's certificate for the key in `csr`.
     ///
     /// # Errors
-    /// [`SecretsError::Authority`].
+    /// Fails if the certificate cannot be issued.
     pub fn node_certificate(&self, cluster: &str, id: NodeId, name: &str, csr: &[u8]) -> Result<Vec<u8>, SecretsError> {
         let profile = Profile::Node { cluster: cluster.into(), id, name: name.into() };
         Ok(self.node.issue_from_csr(&profile, csr, clock::system(), net_cluster::ca::CA_VALIDITY)?)
     }
 }
 
-/// Sealed for the place that it is stored at.
+/// Encrypts a secret, bound to the store key that it is saved under.
 pub(crate) fn sealed(key: &SealKey, name: &str, bytes: &[u8]) -> Vec<u8> {
     key.seal(&keys::secret(name), bytes, &mut rand::rng())
 }
 
-/// RFC 7468, lines of 64.
+/// Encodes PEM with 64-character lines (RFC 7468).
 pub(crate) fn pem(label: &str, der: &[u8]) -> String {
     use base64::Engine;
     let body = base64::engine::general_purpose::STANDARD.encode(der);
@@ -268,16 +272,16 @@ mod tests {
     }
 
     #[test]
-    fn secrets_open_with_the_cluster_key_and_with_no_other() {
+    fn decrypts_only_with_cluster_key() {
         let (key, other) = (SealKey::from_bytes([1; 32]), SealKey::from_bytes([2; 32]));
         let sealed = secrets().seal(&key);
         let (name, bytes) = &sealed[0];
         assert!(key.open(&keys::secret(name), bytes).is_ok());
         assert!(other.open(&keys::secret(name), bytes).is_err());
-        assert!(key.open(&keys::secret(sealed[1].0), bytes).is_err(), "sealed bytes cannot be swapped");
+        assert!(key.open(&keys::secret(sealed[1].0), bytes).is_err(), "ciphertexts cannot be swapped");
     }
 
-    /// A handshake in memory, of a client that asks for this name.
+    /// Runs an in-memory TLS handshake for the server name `name`.
     fn greet(server: &apiserver::Secrets, name: &str) -> Result<(), rustls::Error> {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(server.serving_chain[1].clone())?;
@@ -300,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn each_of_3000_members_is_a_name_of_the_api() {
+    fn serves_names_of_3000_members() {
         let name = |number: u32| format!("ip-10-0-{number}.eu-central-1.compute.internal");
         let sans = |number: u32| [San::Dns(name(number)), San::Ip(std::net::Ipv4Addr::from(10 << 24 | number).into())];
         let sans = (0..3000).flat_map(sans).collect();
@@ -312,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn while_secrets_are_replaced_both_are_trusted_and_the_new_key_signs_once_all_know_it() {
+    fn rotation_trusts_both_and_delays_new_signing_key() {
         let (next, at) = (secrets(), |second| UNIX_EPOCH + Duration::from_secs(second));
         let new = next.tokens.to_pem();
         let both = Secrets { next: Some(Next { secrets: next, begun: 1_000 }.into()), ..secrets() };
@@ -322,7 +326,7 @@ mod tests {
             let told = server(second);
             assert_eq!((&told.token_key_pem, &told.more_token_keys_pem[..]), (signs, &[is_taken.clone()][..]));
             assert_eq!((told.client_roots.len(), told.serving_ca_pem.matches("BEGIN").count()), (2, 2));
-            assert_eq!(told.serving_chain[1].as_ref(), both.api.certificate(), "clients may know the old one only");
+            assert_eq!(told.serving_chain[1].as_ref(), both.api.certificate(), "clients may trust only the old CA");
         }
         assert_ne!(both.edition(at(1_009)), both.edition(at(1_010)));
     }

@@ -1,6 +1,6 @@
-//! A token that signs an administrator in at the dashboard, for `mesh ui`. Main function: [`token`].
+//! Issues the dashboard sign-in token for `mesh ui`.
 //!
-//! It is that of a ServiceAccount which is made when somebody first asks, and may do everything; deleting the account ends all
+//! The token belongs to a cluster-admin ServiceAccount that is created on first use. Deleting the account revokes all
 //! of its tokens at once.
 
 use api::kinds::{Kind, rbac::CLUSTER_ROLE_BINDING, service_account::SERVICE_ACCOUNT};
@@ -12,24 +12,24 @@ use crate::context::Context;
 
 const NAMESPACE: &str = "kube-system";
 
-/// The account and its binding.
+/// Name of the ServiceAccount and its ClusterRoleBinding.
 const NAME: &str = "mesh-ui";
 
-/// Why there is no token.
+/// An error while issuing a token.
 #[derive(Debug, thiserror::Error)]
 pub enum SignInError {
     /// Only voters serve the API.
-    #[error("the API server of this node does not run")]
+    #[error("this node's API server is not running")]
     NotServing,
-    /// It refused.
-    #[error("no token for ServiceAccount {NAMESPACE}/{NAME}")]
+    /// The API server rejected a request.
+    #[error("failed to get a token for ServiceAccount {NAMESPACE}/{NAME}")]
     Refused(#[from] ApiError),
 }
 
-/// A token that is good for so long.
+/// Returns a token that is valid for `seconds`.
 ///
 /// # Errors
-/// [`SignInError`].
+/// See [`SignInError`].
 pub async fn token(context: &Context, seconds: i64) -> Result<String, SignInError> {
     let client = context.api.borrow().as_ref().map(|serving| serving.server.client());
     let client = client.ok_or(SignInError::NotServing)?.of(User::new("mesh:ui", &["system:masters"]), "mesh");
@@ -46,7 +46,8 @@ pub async fn token(context: &Context, seconds: i64) -> Result<String, SignInErro
     Ok(answer["status"]["token"].as_str().unwrap_or_default().to_owned())
 }
 
-/// What is there stays as it is: who took rights from the account meant it.
+/// Creates the object unless it exists. An existing one is left unchanged, because an administrator may have reduced
+/// its permissions on purpose.
 async fn ensure(client: &Client, kind: &'static Kind, namespace: &str, object: &Value) -> Result<(), ApiError> {
     match client.create(kind, namespace, object).await {
         Err(error) if error.code() != 409 => Err(error),

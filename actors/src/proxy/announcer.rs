@@ -1,8 +1,8 @@
-//! Answers for this node's part of the load balancers' addresses, as long as the data plane lives. Who answers for which is decided by
-//! [`net::announce::duties`] from what every data plane sees alone; run here. Main type: [`Announcer`].
+//! Announces this node's share of the load balancer addresses for as long as the data plane runs. Each data plane
+//! computes the assignment independently from its own view of the cluster.
 //!
-//! Whoever is not reached any more ([`net::dataplane::Reach`]) is counted out at once, and one that comes back once it has held for a while.
-//! A node that lost most others at once counts nobody out: it is cut off itself, and takes no address.
+//! An unreachable node loses its addresses immediately, and regains them after it has been stable for a while. A node
+//! that loses most of its peers at once assumes that it is the isolated one, and takes over no addresses.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,7 +17,7 @@ use tracing::info;
 
 use super::knowledge::Knowledge;
 
-/// See the file's head.
+/// Announces load balancer addresses on the local network.
 pub(crate) struct Announcer {
     knowledge: Arc<Knowledge>,
     running: Mutex<Option<Running>>,
@@ -27,7 +27,7 @@ struct Running {
     responder: Responder,
     duties: Duties,
     others: Vec<Rival>,
-    /// Nodes that are not heard.
+    /// Unreachable nodes.
     silent: BTreeSet<NodeId>,
 }
 
@@ -36,10 +36,10 @@ impl Announcer {
         Self { knowledge, running: Mutex::default() }
     }
 
-    /// Answers for those of these addresses that are this node's part now.
+    /// Announces those of the requested addresses that are currently assigned to this node.
     ///
     /// # Errors
-    /// What the kernel says.
+    /// Returns the kernel's error.
     pub(crate) fn keep(&self, node: &NodeFacts, wanted: &[Wanted]) -> io::Result<()> {
         let mut running = self.running.lock();
         if wanted.is_empty() {
@@ -63,14 +63,15 @@ impl Announcer {
                 none.insert(Running { responder, duties, others: Vec::new(), silent: BTreeSet::new() })
             }
         };
-        // Who went or came may have answered for the same addresses; also one that came back and went before it was counted in.
+        // Announce again, because a node that left or joined may have announced the same addresses. That includes a
+        // node that came back and failed again before it was counted in.
         let silent = self.silent();
         let again = running.others != others || !silent.is_subset(&running.silent);
         let round = running.duties.round + u64::from(again);
         let links = links.into_iter().filter(|link| addresses.iter().any(|duty| duty.link == link.index)).collect();
         if running.duties.addresses != addresses {
             let told: Vec<String> = addresses.iter().map(|duty| duty.address.to_string()).collect();
-            info!(addresses = told.join(" "), "answers for addresses of load balancers");
+            info!(addresses = told.join(" "), "announcing load balancer addresses");
         }
         (running.others, running.silent) = (others, silent);
         running.duties = Duties { links, addresses, round };
@@ -78,7 +79,8 @@ impl Announcer {
         Ok(())
     }
 
-    /// Who starts reaches nobody yet, and its own pods may have ended since it knew of them: packets that came would get no further.
+    /// Returns whether peer reachability is known. A node that just started reaches no peers and may have stale local
+    /// endpoints, so it could not forward traffic yet.
     fn has_heard(&self) -> bool {
         let paths = self.knowledge.paths.borrow();
         let is = |state| move |path: &PathState| *path == state;

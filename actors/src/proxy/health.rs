@@ -1,5 +1,6 @@
-//! Tells load balancers whether this node has endpoints of a Service. Main type: [`HealthChecks`]. Spec: `healthCheckNodePort` of
-//! <https://kubernetes.io/docs/reference/kubernetes-api/service-resources/service-v1/>.
+//! Serves `healthCheckNodePort`, which tells load balancers whether this node has endpoints of a Service.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/service-resources/service-v1/>.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -19,13 +20,13 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tracing::warn;
 
-/// Balancers that may ask at once, of each Service.
+/// Maximum concurrent connections per Service.
 const CONNECTIONS_MAX: usize = 64;
 
-/// How long a balancer may take to ask.
+/// Timeout for reading a request's headers.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// See the file's head. Ends when dropped.
+/// The health check servers by port. They stop when this is dropped.
 #[derive(Default)]
 pub(crate) struct HealthChecks(Mutex<BTreeMap<u16, Check>>);
 
@@ -36,7 +37,7 @@ struct Check {
 }
 
 impl HealthChecks {
-    /// Answers at these ports for these Services, which have so many endpoints here.
+    /// Serves exactly the given ports, each with its Service and number of local endpoints.
     pub(crate) async fn serve(&self, wanted: BTreeMap<u16, (ObjectKey, usize)>) {
         self.0.lock().retain(|port, check| wanted.get(port).is_some_and(|(service, _)| *service == check.service));
         for (port, (service, endpoints)) in wanted {
@@ -46,7 +47,7 @@ impl HealthChecks {
             }
             match TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).await {
                 Ok(listener) => drop(self.0.lock().insert(port, Check::start(listener, service, endpoints))),
-                Err(error) => warn!(%error, port, %service, "load balancers are not told of a Service's endpoints"),
+                Err(error) => warn!(%error, port, %service, "failed to bind a Service's health check node port"),
             }
         }
     }
@@ -73,7 +74,7 @@ async fn accept(listener: TcpListener, service: ObjectKey, endpoints: Arc<Atomic
             });
             let mut http = http1::Builder::new();
             http.timer(TokioTimer::new()).header_read_timeout(PATIENCE);
-            // Who hangs up hears nothing.
+            // Ignore errors such as a client disconnecting.
             drop(http.serve_connection(TokioIo::new(stream), answer).await);
             drop(place);
         });
@@ -111,7 +112,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_balancer_hears_whether_there_are_endpoints() {
+    async fn reports_whether_node_has_endpoints() {
         let free = TcpListener::bind("[::]:0").await.unwrap();
         let port = free.local_addr().unwrap().port();
         drop(free);

@@ -1,5 +1,5 @@
-//! Carries requests from outside to pods, by the data plane's own view of who lives. Carried out by [`ingress::Proxy`]; main type:
-//! [`Ingress`]. Where there is no route, it holds nothing and listens nowhere.
+//! Runs the ingress proxy, which forwards external requests to pods using the data plane's own view of node
+//! reachability. Without routes it holds no state and listens on no port.
 
 mod backends;
 
@@ -25,18 +25,18 @@ use tracing::warn;
 use super::knowledge::{Follower, Knowledge};
 use backends::Backends;
 
-/// Between two tries to have a port that is somebody else's.
+/// Interval between attempts to bind a port that is in use.
 const TRY_AGAIN: Duration = Duration::from_secs(5);
 
-/// How long requests under way may take when this process is to end.
+/// Time allowed for in-flight requests at shutdown.
 const DRAIN_LIMIT: Duration = Duration::from_secs(3);
 
-/// How the host treats [`Ingress`].
+/// Supervision settings for [`Ingress`].
 pub(crate) fn rules() -> Rules<()> {
     Rules { name: "ingress", deadline: Duration::from_secs(60), resync: None }
 }
 
-/// See the file's head.
+/// The actor that configures the ingress proxy.
 pub(crate) struct Ingress {
     knowledge: Arc<Knowledge>,
     proxy: Proxy,
@@ -49,26 +49,26 @@ struct Known {
     regexes: RegexCache,
     certificates: Certificates,
     backends: Backends,
-    /// Ports of this node that its pods listen at themselves.
+    /// Ports used by this node's host-network pods.
     pods: BTreeMap<ObjectRef, BTreeSet<u16>>,
-    /// Ports that could not be had when last asked for.
+    /// Ports that could not be bound at the last attempt.
     refused: Vec<(u16, String)>,
     around: (Topology, Vec<IpNet>),
 }
 
 impl Ingress {
     pub(crate) fn new(knowledge: Arc<Knowledge>) -> Self {
-        // Whoever this one follows has seen some already.
+        // A previous instance of this actor may have consumed some changes.
         knowledge.all_changed(Follower::Ingress);
         Self { knowledge, proxy: Proxy::marked(Some(PROXY_MARK)).translated_to(GATEWAY_PORT), known: Mutex::default() }
     }
 
-    /// Ends; requests under way have a moment.
+    /// Shuts down, waiting briefly for in-flight requests.
     pub(crate) async fn end(&self) {
         self.proxy.drain(DRAIN_LIMIT).await;
     }
 
-    /// Brings the proxy to what is known.
+    /// Updates the proxy to match the data plane state.
     pub(crate) async fn sync(&self) -> Result<Next, Error> {
         if !*self.knowledge.synced.borrow() {
             return Ok(Next::Done);
@@ -105,12 +105,12 @@ impl Ingress {
             self.proxy.reach(known.backends.places(&around.0), &around.1);
             known.around = around;
         }
-        // Last: who is routed has somewhere to go.
+        // Update the routes last, so that their backends are already known.
         if let Some(table) = table {
             let taken: BTreeSet<u16> = known.pods.values().flatten().copied().collect();
             let lost = table.ports().filter(|(port, _)| taken.contains(port));
             let lost: Vec<_> =
-                lost.map(|(port, _)| (port, "a pod with the node's network has it".to_owned())).collect();
+                lost.map(|(port, _)| (port, "a host-network pod uses this port".to_owned())).collect();
             let refused = self.proxy.route(table, &taken).await;
             known.refused = refused.into_iter().map(|(port, error)| (port, error.to_string())).chain(lost).collect();
             self.tell(&known.refused);
@@ -118,7 +118,7 @@ impl Ingress {
         Ok(if known.refused.is_empty() { Next::Done } else { Next::After(TRY_AGAIN) })
     }
 
-    /// The node's place, and the pods' addresses of machines that are not reached.
+    /// Returns the node's topology and the pod ranges of unreachable nodes.
     fn around(&self) -> (Topology, Vec<IpNet>) {
         let Some(node) = self.knowledge.node() else { return Default::default() };
         let withdrawn = self.knowledge.withdrawn.borrow().clone();
@@ -128,7 +128,7 @@ impl Ingress {
         (Topology { node: node.name, zone: node.zone, dead: names }, ranges)
     }
 
-    /// Once, for people; the control process makes an event of it.
+    /// Logs and publishes the unavailable ports if they changed. The control process records an Event for them.
     fn tell(&self, refused: &[(u16, String)]) {
         let news = self.knowledge.ports.send_if_modified(|told| {
             let news = told != refused;
@@ -137,7 +137,7 @@ impl Ingress {
         });
         if news {
             for (port, error) in refused {
-                warn!(port, error, "requests from outside are not taken at this port, trying on");
+                warn!(port, error, "cannot accept ingress traffic on this port; retrying");
             }
             let words =
                 refused.iter().map(|(port, error)| format!("port {port}: {error}")).collect::<Vec<_>>().join(", ");
@@ -147,7 +147,7 @@ impl Ingress {
 }
 
 impl Known {
-    /// Takes note of what a pod with the node's own network listens at. Tells whether that is news.
+    /// Records the TCP ports of a host-network pod. Returns whether they changed.
     fn take_ports(&mut self, pod: ObjectRef, json: Option<Vec<u8>>) -> bool {
         let wanted =
             json.and_then(|json| HostPorts::read(&json).ok().flatten()).filter(|wanted| wanted.addresses.is_empty());
@@ -165,8 +165,9 @@ impl Known {
             Ok(Some(source)) => _ = self.sources.insert(object, source),
             Ok(None) => _ = self.sources.remove(&object),
             Err(error) => {
-                // A later release's: what it says may be guarded in a way that is unknown here.
-                warn!(%error, namespace = object.namespace, name = object.name, "a route cannot be read and is not served");
+                // Probably written by a newer release. Do not serve it, because it may have access restrictions that
+                // this release does not understand.
+                warn!(%error, namespace = object.namespace, name = object.name, "failed to decode a route; not serving it");
                 self.sources.remove(&object);
             }
         }
@@ -179,7 +180,7 @@ impl Known {
         let part = |name: &str| value.get(name).and_then(Value::as_str).and_then(|text| STANDARD.decode(text).ok());
         let (certificate, key) = (part("tls.crt").unwrap_or_default(), part("tls.key").unwrap_or_default());
         if let Err(error) = self.certificates.put(secret, &certificate, &key) {
-            warn!(%error, namespace = object.namespace, secret = object.name, "a certificate is not shown");
+            warn!(%error, namespace = object.namespace, secret = object.name, "failed to load a TLS certificate; not serving it");
         }
     }
 

@@ -1,4 +1,5 @@
-//! What the parts of the data plane share: what was told, what is seen, and what does not work. Main type: [`Knowledge`].
+//! State shared by the parts of the data plane: objects from the control process, observed peer reachability and
+//! current errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -11,7 +12,7 @@ use net_pod::overlay::PathState;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// Parts that follow the objects, each at its own pace.
+/// The parts that consume object changes, each at its own pace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Follower {
     Services,
@@ -23,7 +24,7 @@ pub(crate) enum Follower {
 impl Follower {
     const ALL: [Self; 4] = [Self::Services, Self::Dns, Self::Policies, Self::Ingress];
 
-    /// Whether objects of this kind are its affair.
+    /// Returns whether this part consumes objects of `kind`.
     fn follows(self, kind: ObjectKind) -> bool {
         let (is_policy, is_route) = (ObjectKind::POLICIES.contains(&kind), ObjectKind::ROUTES.contains(&kind));
         match self {
@@ -34,43 +35,43 @@ impl Follower {
     }
 }
 
-/// A control process that lives feeds a data plane that starts well within this.
+/// A running control process syncs a new data plane well within this time.
 const FEEDER_COMES: Duration = Duration::from_secs(5);
 
-/// Objects that changed since each follower looked.
+/// Objects that changed since each follower last read them.
 type Changed = [BTreeSet<ObjectRef>; 4];
 
-/// See the file's head. Locks are held for a look only.
+/// The shared state of the data plane. Locks are held only briefly.
 #[derive(Debug)]
 pub(crate) struct Knowledge {
     kept: Mutex<Kept>,
     changed: Mutex<Changed>,
-    /// Raised with every change of what is kept.
+    /// Incremented with every change to the persisted state.
     pub(crate) version: watch::Sender<u64>,
-    /// Whether the objects are all there: loaded, or told to the end once.
+    /// Whether the object set is complete: loaded from disk or fully synced once.
     pub(crate) synced: watch::Sender<bool>,
-    /// Whether the policies' objects are all there. What was remembered of them is: there is a mark that says that there are any.
+    /// Whether the policy objects are complete. Persisted ones are, if they include the marker that policies exist.
     pub(crate) policies_synced: watch::Sender<bool>,
-    /// Paths to the peers, as the overlay sees them.
+    /// State of the overlay path to each peer.
     pub(crate) paths: watch::Sender<BTreeMap<NodeId, PathState>>,
-    /// Peers whose endpoints are not to be used.
+    /// Peers whose endpoints must not be used.
     pub(crate) withdrawn: watch::Sender<BTreeSet<NodeId>>,
-    /// Where names are answered, if the usual port is somebody else's.
+    /// The DNS server's port, if port 53 is in use.
     pub(crate) dns_port: watch::Sender<Option<u16>>,
-    /// Whether this process was told all, and does not only remember it.
+    /// Whether this process received a full sync, rather than only loading state from disk.
     told: AtomicBool,
-    /// Control processes that feed this one: none or one, but for a moment.
+    /// Number of connected control processes. It exceeds one only briefly.
     feeders: AtomicUsize,
-    /// Services and elements in the kernel.
+    /// Number of Services and of set elements programmed in the kernel.
     pub(crate) served: Mutex<(usize, usize)>,
-    /// Ports that requests from outside cannot come to, and why.
+    /// Ingress ports that could not be bound, with the reason.
     pub(crate) ports: watch::Sender<Vec<(u16, String)>>,
     troubles: Mutex<BTreeMap<&'static str, String>>,
     started: Instant,
 }
 
 impl Knowledge {
-    /// What was known before, if anything was.
+    /// Creates the state, starting from the persisted state if there is any.
     pub(crate) fn new(kept: Option<Kept>) -> Self {
         let synced = kept.is_some();
         let kept = kept.unwrap_or_default();
@@ -93,32 +94,32 @@ impl Knowledge {
         }
     }
 
-    /// The node itself, once it was told.
+    /// Returns this node's description, once it is known.
     pub(crate) fn node(&self) -> Option<NodeFacts> {
         self.kept.lock().node.clone()
     }
 
-    /// The other members.
+    /// Returns the other members.
     pub(crate) fn peers(&self) -> Vec<PeerFacts> {
         self.kept.lock().peers.clone()
     }
 
-    /// All that is to be remembered.
+    /// Returns a copy of the state to persist.
     pub(crate) fn kept(&self) -> Kept {
         self.kept.lock().clone()
     }
 
-    /// Takes note of the node.
+    /// Sets this node's description.
     pub(crate) fn set_node(&self, node: NodeFacts) {
         self.change(|kept| replace(&mut kept.node, Some(node)));
     }
 
-    /// Takes note of the peers.
+    /// Replaces all peers.
     pub(crate) fn set_peers(&self, peers: Vec<PeerFacts>) {
         self.change(|kept| replace(&mut kept.peers, peers));
     }
 
-    /// Takes note of peers that are new or have changed.
+    /// Adds or updates the given peers.
     pub(crate) fn amend_peers(&self, changed: Vec<PeerFacts>) {
         self.change(|kept| {
             let all: BTreeMap<_, _> = kept.peers.iter().cloned().chain(changed).map(|peer| (peer.id, peer)).collect();
@@ -126,7 +127,7 @@ impl Knowledge {
         });
     }
 
-    /// Takes note of an object, or of its end.
+    /// Stores an object, or deletes it if `json` is `None`.
     pub(crate) fn set_object(&self, object: ObjectRef, json: Option<Vec<u8>>) {
         self.change(|kept| {
             let before = match json {
@@ -146,7 +147,7 @@ impl Knowledge {
         });
     }
 
-    /// The objects of a kind in a namespace, as they are now.
+    /// Returns the current objects of one kind in a namespace.
     pub(crate) fn objects(&self, kind: ObjectKind, namespace: &str) -> Vec<(ObjectRef, Vec<u8>)> {
         let first = ObjectRef { kind, namespace: namespace.to_owned(), name: String::new() };
         let kept = self.kept.lock();
@@ -154,7 +155,7 @@ impl Knowledge {
         all.map(|(one, json)| (one.clone(), json.clone())).collect()
     }
 
-    /// Forgets the objects of these kinds that are not among these, and knows that these are all.
+    /// Completes a full sync of `kinds`: deletes their objects that are not in `named`, and marks the kinds as synced.
     pub(crate) fn retain(&self, kinds: &[ObjectKind], named: &BTreeSet<ObjectRef>) {
         let is_gone = |object: &&ObjectRef| kinds.contains(&object.kind) && !named.contains(object);
         let gone: Vec<_> = self.kept.lock().objects.keys().filter(is_gone).cloned().collect();
@@ -169,7 +170,8 @@ impl Knowledge {
         }
     }
 
-    /// Whether what is known is as new as it gets: told by a control process, or there was time for one to come.
+    /// Returns whether the state is as fresh as it can be: a control process has synced it, or the wait for one has
+    /// timed out.
     pub(crate) fn is_fresh(&self) -> bool {
         self.told.load(Ordering::Relaxed) || self.started.elapsed() >= FEEDER_COMES
     }
@@ -181,22 +183,22 @@ impl Knowledge {
         }
     }
 
-    /// The objects that changed since the last call, as they are now.
+    /// Returns the current value of each object that changed since the follower's last call.
     pub(crate) fn take_changed(&self, follower: Follower) -> Vec<(ObjectRef, Option<Vec<u8>>)> {
-        // In the order of `change`.
+        // Take the locks in the same order as `change`.
         let kept = self.kept.lock();
         let changed = std::mem::take(&mut self.changed.lock()[follower as usize]);
         changed.into_iter().map(|object| (object.clone(), kept.objects.get(&object).cloned())).collect()
     }
 
-    /// Looks at every object again, for a part that starts anew.
+    /// Marks all objects as changed for a follower that restarts.
     pub(crate) fn all_changed(&self, follower: Follower) {
         let kept = self.kept.lock();
         let objects = kept.objects.keys().filter(|object| follower.follows(object.kind));
         self.changed.lock()[follower as usize].extend(objects.cloned());
     }
 
-    /// Notes that a part has trouble, or has none any more.
+    /// Sets or clears the current error of one part.
     pub(crate) fn trouble(&self, part: &'static str, words: Option<String>) {
         let mut troubles = self.troubles.lock();
         match words {
@@ -205,13 +207,13 @@ impl Knowledge {
         }
     }
 
-    /// Counts a feeding control process until the guard is dropped.
+    /// Counts a connected control process until the guard is dropped.
     pub(crate) fn feeding(&self) -> Feeding<'_> {
         self.feeders.fetch_add(1, Ordering::Relaxed);
         Feeding(self)
     }
 
-    /// The state, for people.
+    /// Returns a status summary for display.
     pub(crate) fn status(&self) -> Status {
         let paths = self.paths.borrow().clone();
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
@@ -229,7 +231,7 @@ impl Knowledge {
     }
 }
 
-/// See [`Knowledge::feeding`].
+/// Guard returned by [`DataPlaneState::feeding`].
 pub(crate) struct Feeding<'a>(&'a Knowledge);
 
 impl Drop for Feeding<'_> {
@@ -253,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_differs_is_a_change_and_what_is_not_named_is_gone() {
+    fn ignores_unchanged_objects_and_deletes_unlisted_ones() {
         let knowledge = Knowledge::new(None);
         let version = knowledge.version.subscribe();
         knowledge.set_object(object("a"), Some(b"1".to_vec()));
@@ -271,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_kept_counts_as_whole_and_as_changed() {
+    fn persisted_state_starts_synced_and_changed() {
         let objects = BTreeMap::from([(object("a"), b"1".to_vec())]);
         let knowledge = Knowledge::new(Some(Kept { objects, ..Kept::default() }));
         assert!(*knowledge.synced.borrow());

@@ -1,4 +1,4 @@
-//! Keeps the overlay running with the newest peers, and judges the paths. Main type: [`Tunnels`].
+//! Runs the overlay with the current peers, and tracks which of them are reachable.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -20,15 +20,15 @@ use tracing::{info, warn};
 use super::knowledge::Knowledge;
 use supervisor::{Error, Next, Rules, Work};
 
-/// Looked at although nothing was heard.
+/// Resync interval.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// How the host treats [`Tunnels`].
+/// Supervision settings for [`Tunnels`].
 pub(crate) fn rules() -> Rules<()> {
     Rules { name: "overlay", deadline: Duration::from_secs(30), resync: Some((PERIOD, vec![()])) }
 }
 
-/// See the file's head. Dropped, the overlay ends for a moment; what the kernel holds of it stays.
+/// The actor that runs the overlay. Dropping it stops forwarding but leaves the kernel state in place.
 pub(crate) struct Tunnels {
     knowledge: Arc<Knowledge>,
     data_dir: PathBuf,
@@ -37,11 +37,11 @@ pub(crate) struct Tunnels {
     running: Mutex<Option<Running>>,
 }
 
-/// Fed by another node's control process.
+/// The data plane was configured by another node's control process.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "this data plane serves node {ours} of {}, and was told of node {theirs}: run `mesh down` with that data directory, then \
-     `mesh up`",
+    "this data plane serves node {ours} in {}, but was configured for node {theirs}: run `mesh down` with \
+     that data directory, then `mesh up`",
     data_dir.display()
 )]
 struct WrongNode {
@@ -79,7 +79,7 @@ impl Tunnels {
         Ok(Next::Done)
     }
 
-    /// Whether it runs; one with other settings is ended.
+    /// Returns whether the overlay is running with the settings of `node`. Stops it if they differ.
     async fn runs_for(&self, node: &NodeFacts) -> bool {
         let Some(mut running) = self.running.lock().take() else { return false };
         let ended = timeout(Duration::ZERO, running.overlay.ended()).await.is_ok();
@@ -87,15 +87,15 @@ impl Tunnels {
             *self.running.lock() = Some(running);
             return true;
         }
-        warn!(ended, "the overlay is started anew");
+        warn!(ended, "restarting the overlay");
         if !ended {
-            // The next one comes at once: until then nothing may leave in clear.
+            // The next overlay starts right away. Until then no packet may leave unencrypted.
             running.overlay.pause().await;
         }
         false
     }
 
-    /// Ranges of Services come and go while it runs.
+    /// Updates the routes of the Service ranges, which can change while the overlay runs.
     async fn route(&self, node: NodeFacts) -> Result<(), Error> {
         let before = self.running.lock().as_ref().map(|running| running.node.service_ranges.clone());
         let Some(before) = before.filter(|before| *before != node.service_ranges) else { return Ok(()) };
@@ -130,14 +130,14 @@ impl Tunnels {
             Ok(overlay)
         };
         let overlay = tokio::task::spawn_blocking(start).await??;
-        info!(listen = %node.listen, "pods' tunnels are open");
+        info!(listen = %node.listen, "the pod overlay is listening");
         let mut tasks = JoinSet::new();
         tasks.spawn(judge(self.knowledge.clone(), overlay.paths()));
         *self.running.lock() = Some(Running { node: node.clone(), overlay, _tasks: tasks });
         Ok(())
     }
 
-    /// Ends the overlay: port and device are free then. `remove`: its routes go too.
+    /// Stops the overlay and frees its port and device. With `remove`, also deletes its routes.
     pub(crate) async fn end(&self, remove: bool) {
         let running = self.running.lock().take();
         match running {
@@ -148,18 +148,18 @@ impl Tunnels {
     }
 }
 
-/// Whether an overlay for the one serves the other.
+/// Returns whether two node descriptions have the same overlay settings.
 fn same(one: &NodeFacts, other: &NodeFacts) -> bool {
     let of = |node: &NodeFacts| (node.listen, node.mtu, node.pod_ranges.clone(), node.id);
     of(one) == of(other)
 }
 
-/// This node's own addresses among the pods'.
+/// Returns this node's own addresses in its pod ranges.
 pub(crate) fn overlay_addresses(node: &NodeFacts) -> Vec<IpAddr> {
     node.pod_ranges.iter().filter_map(|range| net_pod::pod::overlay_address(*range)).collect()
 }
 
-/// Follows the paths until the overlay ends.
+/// Tracks peer reachability until the overlay stops.
 async fn judge(knowledge: Arc<Knowledge>, mut paths: Paths) {
     let (started, mut reach) = (Instant::now(), Reach::default());
     loop {
@@ -174,7 +174,7 @@ async fn judge(knowledge: Arc<Knowledge>, mut paths: Paths) {
         knowledge.withdrawn.send_if_modified(|before| {
             let changed = *before != withdrawn;
             if changed {
-                info!(?withdrawn, frozen = reach.is_frozen(), "nodes whose endpoints are not used");
+                info!(?withdrawn, frozen = reach.is_frozen(), "the set of nodes whose endpoints are withdrawn changed");
             }
             *before = withdrawn;
             changed

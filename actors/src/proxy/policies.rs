@@ -1,5 +1,5 @@
-//! Keeps the kernel's table of network policies equal to what is known. Decided by [`net::policies::Table`]; run here.
-//! Main type: [`Policies`].
+//! Keeps the kernel's network policy table in sync with the data plane state. `net::policies::Table` computes the
+//! rules.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,15 +15,15 @@ use super::knowledge::{Follower, Knowledge};
 use super::services::facts;
 use supervisor::{Error, Next, Rules, Work};
 
-/// How often the kernel is asked whether the table is there still: others may flush all rules.
+/// Interval for checking that the table still exists. Other software may flush all rules.
 const LOOK_PERIOD: Duration = Duration::from_secs(10);
 
-/// How the host treats [`Policies`].
+/// Supervision settings for [`Policies`].
 pub(crate) fn rules() -> Rules<()> {
     Rules { name: "policies", deadline: Duration::from_secs(120), resync: Some((LOOK_PERIOD, vec![()])) }
 }
 
-/// See the file's head.
+/// The actor that enforces network policies.
 pub(crate) struct Policies {
     knowledge: Arc<Knowledge>,
     enforcing: Mutex<Option<Enforcing>>,
@@ -40,7 +40,8 @@ impl Policies {
         Self { knowledge, enforcing: Mutex::default() }
     }
 
-    /// Until all is known, the kernel keeps what it has: it may be from before, and stricter than half of the truth.
+    /// Leaves the kernel's rules unchanged until the policies are fully synced, because the old rules may be stricter
+    /// than a partial set.
     async fn sync(&self) -> Result<Next, Error> {
         let Some(node) = self.knowledge.node().filter(|_| *self.knowledge.policies_synced.borrow()) else {
             return Ok(Next::Done);
@@ -53,7 +54,7 @@ impl Policies {
         }
         let Some(Enforcing { enforcer, looked, .. }) = enforcing.as_mut() else { return Ok(Next::Done) };
         self.tell(&mut enforcer.table);
-        // Half, so that each round of the host's counts although changes came between.
+        // Use half the interval, so that every periodic resync checks even if changes triggered runs in between.
         let outcome = if looked.elapsed() >= LOOK_PERIOD / 2 {
             *looked = Instant::now();
             enforcer.look().await
@@ -69,7 +70,7 @@ impl Policies {
         Ok(Next::Done)
     }
 
-    /// Gives the table what changed since the last time.
+    /// Applies pending changes to the table.
     fn tell(&self, table: &mut Table) {
         for (object, json) in self.knowledge.take_changed(Follower::Policies) {
             let key = ObjectKey::new(&object.namespace, &object.name);
@@ -87,12 +88,12 @@ impl Policies {
                 _ => Ok(()),
             };
             if let Err(error) = read {
-                warn!(%error, pod = %object.name, namespace = %object.namespace, "a pod's rules stay as they were");
+                warn!(%error, pod = %object.name, namespace = %object.namespace, "failed to parse a pod's policy rules; keeping the previous ones");
             }
         }
     }
 
-    /// Takes the table out of the kernel.
+    /// Deletes the table from the kernel.
     pub(crate) async fn remove() -> Result<(), Error> {
         Ok(Enforcer::remove(&Nft::default()).await?)
     }

@@ -1,8 +1,9 @@
-//! What the nodes' proxies are to know: routes of Ingresses and Gateways, and the certificates that these name. Main type: [`Routes`].
-//! Policies of administrators come the same way: their kinds, too, are the user's to define, and only voters know those.
+//! Distributes the ingress proxies' configuration: the routes of Ingresses and Gateways and their certificates.
+//! Cluster-wide network policies take the same path, because they are also custom resources, which only voters know.
 //!
-//! A voter reads them from its own state, once for all (`publish`); other nodes hear them from a voter (`follow`). So no node
-//! reads Secrets for this, and what it is told of them is what its proxy shows. [`crate::dataplane::Feeder`] passes it on.
+//! A voter computes the configuration from its own state (`publish`), and other nodes receive it from a voter
+//! (`follow`). No node therefore reads Secrets for this, and a node receives only the certificates that its proxy
+//! serves. The control process passes the result on to the data plane.
 
 mod claims;
 mod follow;
@@ -27,7 +28,7 @@ pub(crate) use claims::CLAIMS;
 pub use wire::serve;
 pub(crate) use workers::ExcludedNodes;
 
-/// What leads from one state to the next; nothing where an object is gone.
+/// Returns the changes from `old` to `new`. A deleted object has no value.
 pub(crate) fn changes<'a>(
     old: &'a Published,
     new: &'a Published,
@@ -38,13 +39,13 @@ pub(crate) fn changes<'a>(
     })
 }
 
-/// After so long all is read anew: repairs whatever was lost.
+/// Interval between full resyncs, which repair missed updates.
 const ANEW: Duration = Duration::from_secs(600);
 
-/// Between two tries to hear a voter; one of an older release tells nothing.
+/// Delay before trying the voters again. A voter of an older release sends no routes.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// How the host treats [`Routes`].
+/// Returns the supervision settings for [`Routes`].
 pub fn rules() -> Rules<()> {
     Rules {
         name: "routes",
@@ -53,15 +54,15 @@ pub fn rules() -> Rules<()> {
     }
 }
 
-/// See the file's head.
+/// The actor that computes or receives the routes.
 pub struct Routes {
     context: Arc<Context>,
-    /// Of the controllers: statuses are theirs to write.
+    /// The controllers' queues, because the controllers write the objects' statuses.
     queues: Queues,
 }
 
 impl Routes {
-    /// For the node of this context.
+    /// Creates the actor.
     pub fn new(context: Arc<Context>, queues: Queues) -> Self {
         Self { context, queues }
     }
@@ -73,7 +74,7 @@ impl Routes {
             match serves {
                 true => publish::run(&self.context, &self.queues).await,
                 false if self.context.runtime.is_some() => follow::run(&self.context).await,
-                // Nobody here would use it.
+                // This node runs no proxy, so it needs no routes.
                 false => std::future::pending().await,
             }
         };

@@ -1,5 +1,4 @@
-//! Keeps the kernel's table of Services equal to what is known. Decided by [`net::services::Table`]; run here.
-//! Main type: [`Services`].
+//! Keeps the kernel's Services table in sync with the data plane state. `net::services::Table` computes the rules.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -24,25 +23,25 @@ use super::overlay::overlay_addresses;
 use crate::proxy::routes::ExcludedNodes;
 use supervisor::{Error, Next, Rules, Work};
 
-/// How often the kernel is asked whether the table is there still: others may flush all rules.
+/// Interval for checking that the table still exists. Other software may flush all rules.
 const LOOK_PERIOD: Duration = Duration::from_secs(10);
 
-/// How the host treats [`Services`].
+/// Supervision settings for [`Services`].
 pub(crate) fn rules() -> Rules<()> {
     Rules { name: "services", deadline: Duration::from_secs(120), resync: Some((LOOK_PERIOD, vec![()])) }
 }
 
-/// See the file's head.
+/// The actor that programs Services into nftables.
 pub(crate) struct Services {
     knowledge: Arc<Knowledge>,
     proxy: Mutex<Option<Serving>>,
-    /// When the kernel was last asked for the table.
+    /// When the table was last checked in the kernel.
     looked: parking_lot::Mutex<Option<Instant>>,
     /// Nodes whose connections were reset.
     reset: parking_lot::Mutex<BTreeSet<NodeId>>,
     health: HealthChecks,
     announcer: Announcer,
-    /// Whether the kernel can tell who listens; asked once.
+    /// Whether the kernel supports `nft_socket`. Probed once.
     knows_listeners: OnceCell<bool>,
 }
 
@@ -94,7 +93,7 @@ impl Services {
         Ok(Next::Done)
     }
 
-    /// The addresses of load balancers, and the nodes that can serve each.
+    /// Returns the load balancer addresses, each with the nodes that can serve it.
     fn announced(&self, node: &NodeFacts, table: &Table) -> Vec<Wanted> {
         let (mut wanted, object) = (table.announced(), ExcludedNodes::object());
         if wanted.is_empty() {
@@ -113,7 +112,8 @@ impl Services {
             let knows = Nft::default().knows_listeners().await;
             if !knows {
                 warn!(
-                    "the kernel lacks nft_socket: a load balancer may take ports of this node's own address from its processes"
+                    "the kernel lacks nft_socket: a load balancer may take over ports that processes use on \
+                     this node's own address"
                 );
             }
             knows
@@ -125,14 +125,14 @@ impl Services {
         let told = self.knowledge.objects(ObjectKind::Pools, "").pop();
         let pools = told.map(|(_, json)| Pools::read(&json)).transpose();
         pools
-            .inspect_err(|error| warn!(%error, "no load balancer's address is served"))
+            .inspect_err(|error| warn!(%error, "failed to parse the address pools; serving no load balancer addresses"))
             .ok()
             .flatten()
             .unwrap_or_default()
     }
 
     async fn put_in_force(&self, proxy: &mut Proxy) -> Result<usize, NftError> {
-        // Half, so that each round of the host's counts although changes came between.
+        // Use half the interval, so that every periodic resync checks even if changes triggered runs in between.
         let due = self.looked.lock().is_none_or(|at| at.elapsed() >= LOOK_PERIOD / 2);
         if due {
             proxy.look().await?;
@@ -141,7 +141,7 @@ impl Services {
         proxy.sync().await
     }
 
-    /// Ends the connections to nodes that became unreachable since the last time: their clients would wait for long.
+    /// Resets connections to nodes that became unreachable since the last call, so that their clients do not hang.
     async fn reset_flows(&self) {
         let withdrawn = self.knowledge.withdrawn.borrow().clone();
         let before = std::mem::replace(&mut *self.reset.lock(), withdrawn.clone());
@@ -153,12 +153,12 @@ impl Services {
         let ranges: Vec<IpNet> = dead.flat_map(|peer| peer.pod_ranges).collect();
         let reset = tokio::task::spawn_blocking(move || Conntrack::open()?.reset(&ranges)).await;
         match reset.map_err(std::io::Error::other).flatten() {
-            Ok(flows) => info!(flows, nodes = ?new, "connections to unreachable nodes are reset"),
-            Err(error) => warn!(%error, "connections to unreachable nodes were not reset"),
+            Ok(flows) => info!(flows, nodes = ?new, "reset connections to unreachable nodes"),
+            Err(error) => warn!(%error, "failed to reset connections to unreachable nodes"),
         }
     }
 
-    /// Gives the table what changed since the last time.
+    /// Applies pending changes to the table.
     fn tell(&self, table: &mut Table) {
         for (object, json) in self.knowledge.take_changed(Follower::Services) {
             let key = ObjectKey::new(&object.namespace, &object.name);
@@ -170,7 +170,7 @@ impl Services {
                 _ => continue,
             };
             if let Err(error) = read {
-                warn!(%error, object = %object.name, namespace = %object.namespace, "object left as it was");
+                warn!(%error, object = %object.name, namespace = %object.namespace, "failed to parse an object; keeping its previous version");
             }
         }
         let withdrawn = self.knowledge.withdrawn.borrow().clone();
@@ -181,7 +181,7 @@ impl Services {
         table.set_dns_port(*self.knowledge.dns_port.borrow());
     }
 
-    /// Takes the table out of the kernel.
+    /// Deletes the table from the kernel.
     pub(crate) async fn remove() -> Result<(), Error> {
         Ok(Nft::default().remove().await?)
     }

@@ -1,5 +1,6 @@
-//! What the scheduler writes about claims of devices. Part of [`SchedulerClient`].
-//! Spec: `status` of <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/resource-claim-v1/>.
+//! The [`SchedulerClient`] methods that write ResourceClaims.
+//!
+//! See `status` in <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/resource-claim-v1/>.
 
 use std::time::Duration;
 
@@ -15,17 +16,17 @@ use tracing::debug;
 use super::client::SchedulerClient;
 use supervisor::Error;
 
-/// Wait before a write is made again of which it is not known what became.
+/// Delay before retrying a write whose outcome is unknown.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// What the API answers where an object is another by now.
+/// HTTP status of a conflicting write.
 const CONFLICT: u16 = 409;
 
 impl SchedulerClient {
-    /// Writes that a claim is a pod's, and its devices where it had none.
+    /// Reserves a claim for a pod, and writes its allocation if it had none.
     ///
     /// # Errors
-    /// As the API tells its clients. Then nothing was written, or another has the claim by now.
+    /// Returns the API error. Then either nothing was written, or the claim has been taken by another pod.
     pub(super) async fn grant(&self, claim: &Value, grant: &Grant, pod: &Value) -> Result<(), Error> {
         let consumer = json!({ "resource": "pods", "name": meta::name(pod), "uid": meta::uid(pod) });
         let Some(allocation) = &grant.allocation else {
@@ -36,7 +37,7 @@ impl SchedulerClient {
                 false => self.write(claim, "status", &change, PatchType::StrategicPatch).await.map(drop),
             };
         };
-        // The claim may not go while it has devices, so that comes first.
+        // Add the finalizer first, because the claim must not be deleted while it has devices.
         let mut claim = if grant.made.is_some() { self.make(claim).await? } else { claim.clone() };
         if !meta::finalizers(&claim).any(|one| one == FINALIZER) {
             let all: Vec<&str> = meta::finalizers(&claim).chain([FINALIZER]).collect();
@@ -54,7 +55,7 @@ impl SchedulerClient {
         }
     }
 
-    /// Makes a claim for resources that drivers provide, or finds the one that was made before.
+    /// Creates the claim for a pod's extended resources, or returns the one created earlier.
     async fn make(&self, claim: &Value) -> Result<Value, Error> {
         let (client, namespace) = (self.client()?, meta::namespace(claim));
         match client.create(&RESOURCE_CLAIM, namespace, claim).await {
@@ -65,7 +66,7 @@ impl SchedulerClient {
         }
     }
 
-    /// Tells the pod's node which request of the claim is for which container.
+    /// Writes the pod's `extendedResourceClaimStatus`, which maps the claim's requests to containers.
     async fn tell_made(&self, status: &Value, pod: &Value) -> Result<(), Error> {
         let change =
             json!({ "metadata": { "uid": meta::uid(pod) }, "status": { "extendedResourceClaimStatus": status } });
@@ -74,7 +75,7 @@ impl SchedulerClient {
         Ok(())
     }
 
-    /// Takes a claim from a pod that does not get to use it; where no other pod has it, its devices are free again.
+    /// Removes a pod's reservation of a claim. If no other pod has reserved it, also deallocates its devices.
     pub(super) async fn free(&self, claim: &Value, pod: &str) {
         let uid = meta::uid(claim);
         let is_shared = items(claim, "/status/reservedFor").iter().any(|one| one["uid"] != pod);
@@ -90,11 +91,12 @@ impl SchedulerClient {
             }
         };
         if let Err(error) = self.write(claim, "status", &change, how).await {
-            debug!(%error, claim = meta::name(claim), "a claim keeps its devices");
+            debug!(%error, claim = meta::name(claim), "failed to deallocate a ResourceClaim");
         }
     }
 
-    /// Writes until it is known what became of it: devices that may be given are nobody else's.
+    /// Retries a patch until its outcome is known, because devices that may have been allocated must not go to another
+    /// claim.
     async fn write(&self, claim: &Value, part: &'static str, change: &Value, how: PatchType) -> Result<Value, Error> {
         let (namespace, name) = (meta::namespace(claim), meta::name(claim));
         let mut is_unknown = false;
@@ -103,11 +105,11 @@ impl SchedulerClient {
             match client.patch(&RESOURCE_CLAIM, namespace, name, part, change, how).await {
                 Ok(written) => return Ok(written),
                 Err(error) if error.code() >= 500 => {
-                    debug!(%error, claim = name, "it is not known what became of a claim, trying on");
+                    debug!(%error, claim = name, "the outcome of a ResourceClaim update is unknown; retrying");
                     is_unknown = true;
                     tokio::time::sleep(PAUSE).await;
                 }
-                // It may be our own write that is in the way.
+                // The conflict may be with our own earlier attempt.
                 Err(error) if error.code() == CONFLICT && is_unknown => {
                     let now = client.get(&RESOURCE_CLAIM, namespace, name).await?;
                     let same =

@@ -1,4 +1,4 @@
-//! Writes what the scheduler decided: bindings, conditions, events. Main type: [`SchedulerClient`].
+//! Writes the scheduler's decisions to the API: bindings, conditions and Events.
 
 use std::sync::Arc;
 
@@ -21,19 +21,19 @@ use crate::context::events::Leader;
 use node_api::events::{self, Event, Recorder};
 use supervisor::Error;
 
-/// As whom the scheduler acts; `auth::bootstrap` has its role.
+/// The scheduler's user. `auth::bootstrap` defines its role.
 const USER: &str = "system:kube-scheduler";
 
-/// Field manager of what it writes, and the start of its name in events.
+/// Field manager of its writes, and the prefix of its name in Events.
 const MANAGER: &str = "kube-scheduler";
 
-/// What the API answers about an object that is not there.
+/// HTTP status of a missing object.
 const GONE: u16 = 404;
 
-/// The pods that are meant for this scheduler say so; also its name in events.
+/// The `schedulerName` that this scheduler serves, and its name in Events.
 pub(super) const NAME: &str = "default-scheduler";
 
-/// See the file's head. Cheap to clone.
+/// The scheduler's API client. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct SchedulerClient {
     pub(super) context: Arc<Context>,
@@ -42,31 +42,31 @@ pub(super) struct SchedulerClient {
 }
 
 impl SchedulerClient {
-    /// Writes while this node leads in this term.
+    /// Creates a client whose writes succeed only while this node is the leader in `term`.
     pub(super) fn new(context: Arc<Context>, term: u64) -> Self {
         let sink = Leader { context: context.clone(), user: user(), manager: MANAGER };
         let events = Recorder::series(sink, &context.name);
         Self { context, term, events }
     }
 
-    /// Waits for an API server to write through.
+    /// Waits for the local API server to start.
     ///
     /// # Errors
-    /// Where the node ends meanwhile.
+    /// Fails if the node shuts down first.
     pub(super) async fn ready(&self) -> Result<(), Error> {
         self.context.api.subscribe().wait_for(Option::is_some).await?;
         Ok(())
     }
 
     pub(super) fn client(&self) -> Result<Client, Error> {
-        let serving = self.context.api.borrow().clone().ok_or("the API server does not run yet")?;
+        let serving = self.context.api.borrow().clone().ok_or("the API server is not running yet")?;
         Ok(serving.server.client().of(user(), MANAGER).fenced(self.term))
     }
 
     /// Binds a pod to a node.
     ///
     /// # Errors
-    /// As the API tells its clients; after 5xx it may be bound all the same.
+    /// Returns the API error. After a 5xx error the pod may be bound anyway.
     pub(super) async fn bind(&self, pod: &Value, node: &str) -> Result<(), Error> {
         let (namespace, name) = (meta::namespace(pod), meta::name(pod));
         let metadata = json!({ "name": name, "namespace": namespace, "uid": meta::uid(pod) });
@@ -76,10 +76,11 @@ impl SchedulerClient {
         Ok(())
     }
 
-    /// Writes what was chosen for a claim, unless it says so already; `volume` is the one that it gets, if there is one.
+    /// Binds `volume` to a claim. Without a volume, sets the claim's selected node for provisioning, unless it is
+    /// already set.
     ///
     /// # Errors
-    /// As the API tells its clients; where the claim or volume is another by now, too.
+    /// Returns the API error, including a conflict if the claim or volume has changed.
     pub(super) async fn choose(&self, claim: &Value, volume: Option<&Value>, node: &str) -> Result<(), Error> {
         let client = self.client()?;
         let (namespace, name) = (meta::namespace(claim), meta::name(claim));
@@ -98,18 +99,18 @@ impl SchedulerClient {
         Ok(())
     }
 
-    /// Tells that a pod has its node.
+    /// Records the `Scheduled` Event.
     pub(super) fn tell_bound(&self, pod: &Value, node: &str) {
         let message = format!("Successfully assigned {}/{} to {node}", meta::namespace(pod), meta::name(pod));
         self.tell(pod, ("Normal", "Scheduled", "Binding"), message);
     }
 
-    /// Tells why a pod has no node, in its status and as an event.
+    /// Reports why a pod is not scheduled, in its status and as an Event.
     pub(super) async fn tell_failed(&self, pod: &Value, reason: &'static str, message: &str) {
         self.tell_waiting(pod, reason, message, None).await;
     }
 
-    /// The same; others may be going from a node for it.
+    /// Like `report_failed`, and also sets the nominated node if pods are being preempted there.
     pub(super) async fn tell_waiting(&self, pod: &Value, reason: &'static str, message: &str, kept: Option<&str>) {
         let known = condition(pod);
         let field = |name: &str| known.map_or("", |known| read::text(known, name));
@@ -121,16 +122,16 @@ impl SchedulerClient {
                 change["status"]["nominatedNodeName"] = node.into();
             }
             if let Err(error) = self.patch_status(pod, &change).await {
-                debug!(%error, pod = meta::name(pod), "condition not written");
+                debug!(%error, pod = meta::name(pod), "failed to update the PodScheduled condition");
             }
         }
         self.tell(pod, ("Warning", "FailedScheduling", "Scheduling"), message.to_owned());
     }
 
-    /// Ends a pod that makes room for a more important one.
+    /// Preempts a pod to make room for one with a higher priority.
     ///
     /// # Errors
-    /// As the API tells its clients. That it is gone already counts as done.
+    /// Returns the API error. A pod that is already gone is not an error.
     pub(super) async fn evict(&self, victim: &Pod, preemptor: &str, node: &str) -> Result<(), Error> {
         let client = self.client()?;
         let pod = match client.get(&POD, &victim.namespace, &victim.name).await {
@@ -159,7 +160,7 @@ impl SchedulerClient {
         Ok(())
     }
 
-    /// A pod waits for its node no longer: a more important one does.
+    /// Clears a pod's nominated node, because a higher-priority pod was nominated for it.
     pub(super) async fn outdone(&self, pod: &Pod) {
         let change = json!({ "metadata": { "uid": pod.uid }, "status": { "nominatedNodeName": null } });
         let client = self.client();
@@ -184,7 +185,8 @@ fn user() -> User {
     User::new(USER, &["system:authenticated"])
 }
 
-/// Makes a volume say that it is for a claim. One that its author chose stays his.
+/// Returns the patch that binds a volume to a claim. A volume that its author pre-bound is not marked as bound by the
+/// controller.
 fn promise(volume: &Value, claim: &Value) -> Value {
     let mut metadata = json!({ "uid": meta::uid(volume), "resourceVersion": meta::resource_version(volume) });
     if !volume.pointer("/spec/claimRef").is_some_and(Value::is_object) {
@@ -197,12 +199,12 @@ fn promise(volume: &Value, claim: &Value) -> Value {
     json!({ "metadata": metadata, "spec": { "claimRef": reference } })
 }
 
-/// What a pod says of its own placement.
+/// Returns the pod's `PodScheduled` condition.
 fn condition(pod: &Value) -> Option<&Value> {
     api::condition::of(pod, "PodScheduled")
 }
 
-/// Makes the pod say that it has no node; `still` keeps the time since when it says so.
+/// Returns the patch that sets `PodScheduled` to false. If `still` is set, it keeps the last transition time.
 fn change(pod: &Value, still: bool, reason: &str, message: &str) -> Value {
     let mut condition = json!({ "type": "PodScheduled", "status": "False", "reason": reason, "message": message });
     if !still {

@@ -1,4 +1,4 @@
-//! The part of a [`Round`] that is about devices: what drivers offer, the claims of pods, and what is written about them.
+//! The [`Round`] methods for dynamic resource allocation: ResourceSlices, DeviceClasses and ResourceClaims.
 
 use scheduler::Grant;
 use serde_json::Value;
@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::round::{Ended, Round};
 use supervisor::Error;
 
-/// What pods wait for that claim devices, in the same list as claims of storage.
+/// Returns the key under which pods wait for a ResourceClaim, in the same index as PersistentVolumeClaims.
 pub(super) fn awaited(claim: &str) -> String {
     format!("resourceclaims/{claim}")
 }
@@ -25,7 +25,7 @@ impl Round {
         }
     }
 
-    /// Has written that claims are a pod's, and which devices they have. Others may not have these from now on.
+    /// Assumes the devices as allocated, and starts writing the claims' allocations and reservations.
     pub(super) fn grant(&mut self, pod: &str, object: &Value, grants: Vec<Grant>) {
         if grants.is_empty() {
             return;
@@ -60,10 +60,10 @@ impl Round {
         }
     }
 
-    /// Whether a pod can use the devices that it waits for.
+    /// Returns whether the devices that a pod waits for are ready.
     ///
     /// # Errors
-    /// Where it never can.
+    /// Fails if they can never become ready.
     pub(super) fn has_devices(&self, pod: &str, claims: &[String]) -> Result<bool, String> {
         for claim in claims {
             if !self.snapshot.devices.is_ready(claim, pod)? {
@@ -73,7 +73,7 @@ impl Round {
         Ok(true)
     }
 
-    /// Has claims give back what a pod does not get to use.
+    /// Releases the claims that a pod will not use.
     pub(super) fn free(&mut self, pod: &str, claims: &[String]) {
         for claim in claims.iter().filter_map(|claim| self.snapshot.devices.claim(claim)).cloned().collect::<Vec<_>>() {
             let (client, pod) = (self.client.clone(), pod.to_owned());

@@ -1,4 +1,4 @@
-//! What the scheduler hears: everything at a revision, then what changes. Main type: [`News`].
+//! The scheduler's input: a full list at one revision, followed by changes.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use store::{Record, Scope, Storage, View};
 use crate::context::Context;
 use supervisor::Error;
 
-/// Kinds that decide where a pod may go; pods last, so that they find what they need.
+/// The kinds that affect scheduling. Pods come last, so that their dependencies are already loaded.
 pub(super) const KINDS: [&Kind; 13] = [
     &NAMESPACE,
     &NODE,
@@ -36,20 +36,20 @@ pub(super) const KINDS: [&Kind; 13] = [
 #[derive(Debug)]
 pub(super) struct Change {
     pub(super) kind: &'static Kind,
-    /// Namespace and name, or just a name.
+    /// `namespace/name`, or just the name.
     pub(super) key: String,
-    /// `None` where it is gone.
+    /// `None` if the object was deleted.
     pub(super) record: Option<Arc<Record>>,
 }
 
-/// Changes after a view, batch by batch.
+/// A stream of change batches.
 pub(super) struct News(BoxStream<'static, Result<Vec<Change>, Error>>);
 
 impl News {
-    /// What changes after a view.
+    /// Watches for changes after `view`.
     ///
     /// # Errors
-    /// Where the view is too old to be followed.
+    /// Fails if the view's revision has been compacted.
     pub(super) fn after(view: &View, context: &Context) -> Result<Self, Error> {
         let mut all = Vec::new();
         for kind in KINDS {
@@ -66,16 +66,16 @@ impl News {
         Ok(Self(select_all(all).boxed()))
     }
 
-    /// The next changes.
+    /// Waits for the next batch.
     ///
     /// # Errors
-    /// Where the watch broke off: read everything again.
+    /// Fails if a watch ended. The caller must then relist.
     pub(super) async fn next(&mut self) -> Result<Vec<Change>, Error> {
         self.0.next().await.ok_or("the watches ended")?
     }
 }
 
-/// Everything there is of a kind.
+/// Lists all objects of a kind.
 pub(super) fn everything<'a>(view: &'a View, kind: &'static Kind) -> impl Iterator<Item = Change> + 'a {
     let prefix = object::prefix(kind, "");
     view.range(&prefix, None)

@@ -1,8 +1,9 @@
-//! Pods that wait for a node. Main type: [`Pending`].
-//! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/scheduling-framework/>, the queue.
+//! The scheduling queue.
 //!
-//! Pure: time is a [`Duration`] since the queue's start. A pod that no node would take is parked until something changes
-//! that may help; it comes back no sooner than its back-off allows.
+//! It performs no I/O, and time is a [`Duration`] since the queue's start. An unschedulable pod is parked until a
+//! change that may help it, and is retried no sooner than its backoff allows.
+//!
+//! See <https://kubernetes.io/docs/concepts/scheduling-eviction/scheduling-framework/>.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -12,34 +13,34 @@ use std::time::Duration;
 use scheduler::Pod;
 use serde_json::Value;
 
-/// First wait after a failure; doubles with each further one, as upstream.
+/// Initial backoff. It doubles with each failure, as upstream.
 const BACKOFF_FIRST: Duration = Duration::from_secs(1);
 
-/// Longest wait after a failure.
+/// Maximum backoff.
 const BACKOFF_LONGEST: Duration = Duration::from_secs(10);
 
-/// A parked pod is tried again after this although nothing seems to have changed, as upstream.
+/// A parked pod is retried after this time even without a change, as upstream.
 const PARKED_LONGEST: Duration = Duration::from_secs(300);
 
-/// A pod that waits.
+/// A pod in the queue.
 #[derive(Clone, Debug)]
 pub(super) struct Waiting {
-    /// As placing sees it.
+    /// The pod as the scheduling algorithm sees it.
     pub(super) pod: Arc<Pod>,
-    /// As it is stored.
+    /// The stored object.
     pub(super) object: Arc<Value>,
 }
 
-/// What is done about it now.
+/// A pod's state in the queue.
 #[derive(Debug)]
 enum Stage {
-    /// Its turn comes, by priority and then by this number.
+    /// In the active queue, ordered by priority and then by this sequence number.
     Ready(u64),
-    /// It is tried again at a time.
+    /// Backing off until the given time.
     Backoff(Duration),
-    /// No node would take it.
+    /// Unschedulable: no node fits.
     Parked { since: Duration, refused_by: BTreeSet<&'static str> },
-    /// It is being placed or bound.
+    /// Being scheduled or bound.
     Taken,
 }
 
@@ -51,19 +52,19 @@ struct Entry {
     failed_at: Duration,
 }
 
-/// See the file's head.
+/// The queue of unscheduled pods.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     pods: HashMap<String, Entry>,
     ready: BTreeSet<(Reverse<i32>, u64, String)>,
-    /// Those in back-off and those parked, by when they are tried again whatever happens.
+    /// Backing-off and parked pods, by the time of their unconditional retry.
     timed: BTreeSet<(Duration, String)>,
     parked: BTreeSet<String>,
     next: u64,
 }
 
 impl Pending {
-    /// A pod waits, or has changed while it waited.
+    /// Adds or updates a pod.
     pub(super) fn set(&mut self, key: &str, waiting: Waiting) {
         let Some(entry) = self.pods.get_mut(key).filter(|entry| entry.waiting.pod.uid == waiting.pod.uid) else {
             self.remove(key);
@@ -80,18 +81,18 @@ impl Pending {
         }
     }
 
-    /// A pod that waits, as it was last heard of.
+    /// Returns the latest version of a queued pod.
     pub(super) fn get(&self, key: &str) -> Option<&Waiting> {
         self.pods.get(key).map(|entry| &entry.waiting)
     }
 
-    /// A pod waits no longer.
+    /// Removes a pod.
     pub(super) fn remove(&mut self, key: &str) {
         self.unqueue(key);
         self.pods.remove(key);
     }
 
-    /// The pod whose turn it is.
+    /// Pops the next pod to schedule.
     pub(super) fn take(&mut self, now: Duration) -> Option<(String, Waiting)> {
         self.due(now);
         let (_, _, key) = self.ready.pop_first()?;
@@ -100,7 +101,7 @@ impl Pending {
         Some((key, entry.waiting.clone()))
     }
 
-    /// No node would take it.
+    /// Parks a pod that no node fits.
     pub(super) fn park(&mut self, key: &str, now: Duration, refused_by: BTreeSet<&'static str>) {
         let Some(entry) = self.pods.get_mut(key) else { return };
         entry.fail(now);
@@ -109,7 +110,7 @@ impl Pending {
         self.parked.insert(key.to_owned());
     }
 
-    /// It had a node, but could not be bound.
+    /// Backs off a pod that had a node but could not be bound.
     pub(super) fn failed(&mut self, key: &str, now: Duration) {
         let Some(entry) = self.pods.get_mut(key) else { return };
         entry.fail(now);
@@ -118,7 +119,7 @@ impl Pending {
         self.timed.insert((at, key.to_owned()));
     }
 
-    /// Something changed that may help those refused by one of these filters; by any, where none is named.
+    /// Requeues the parked pods that one of the filters in `helps` rejected, or all parked pods if it is empty.
     pub(super) fn wake(&mut self, now: Duration, helps: &[&str]) {
         let helped = |key: &&String| match self.pods.get(*key).map(|entry| &entry.stage) {
             Some(Stage::Parked { refused_by, .. }) => {
@@ -140,12 +141,12 @@ impl Pending {
         }
     }
 
-    /// When a pod is due that is not yet.
+    /// Returns when the next backing-off or parked pod is due.
     pub(super) fn next_due(&self) -> Option<Duration> {
         self.timed.first().map(|(at, _)| *at)
     }
 
-    /// Whether a pod's turn has come.
+    /// Returns whether the active queue has a pod.
     pub(super) fn is_ready(&self) -> bool {
         !self.ready.is_empty()
     }
@@ -222,14 +223,14 @@ mod tests {
     }
 
     #[test]
-    fn more_important_pods_go_first_then_those_that_came_first() {
+    fn orders_by_priority_then_arrival() {
         let mut pending = queue(&[("a", 0), ("b", 5), ("c", 0)]);
         assert_eq!(taken(&mut pending, s(0)), ["b", "a", "c"]);
         assert!(!pending.is_ready());
     }
 
     #[test]
-    fn a_parked_pod_waits_for_what_may_help_and_for_its_back_off() {
+    fn parked_pod_waits_for_relevant_change_and_backoff() {
         let mut pending = queue(&[("a", 0)]);
         let by = BTreeSet::from(["NodeAffinity"]);
         assert_eq!(taken(&mut pending, s(0)), ["a"]);
@@ -243,11 +244,11 @@ mod tests {
         assert_eq!((taken(&mut pending, s(6)).len(), pending.next_due()), (0, Some(s(7))));
         assert_eq!(taken(&mut pending, s(7)), ["a"]);
         pending.park("n/a", s(7), by);
-        assert_eq!(pending.next_due(), Some(s(307)), "it is tried again although nothing changed");
+        assert_eq!(pending.next_due(), Some(s(307)), "it is retried although nothing changed");
     }
 
     #[test]
-    fn a_pod_that_wants_something_else_is_tried_at_once() {
+    fn changed_pod_is_retried_immediately() {
         let mut pending = queue(&[("a", 0)]);
         assert_eq!(taken(&mut pending, s(0)), ["a"]);
         pending.park("n/a", s(0), BTreeSet::new());
@@ -260,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_wait_longer_up_to_a_bound_and_the_removed_are_gone() {
+    fn backoff_grows_to_limit_and_removed_pods_are_dropped() {
         let mut pending = queue(&[("a", 0)]);
         let mut waits = Vec::new();
         for _ in 0..6 {

@@ -1,7 +1,7 @@
-//! Pods that have a node and wait for the volumes or devices of their claims. Main type: [`Reserved`].
+//! Tracks pods that have been assigned a node and wait for the volumes or devices of their claims.
 //!
-//! Such a pod counts on its node already, so that nobody takes its room. Whether its claims are bound is seen by whoever
-//! hears of them.
+//! Such a pod is already counted on its node, so that no other pod takes its resources. The claims' change handlers
+//! check whether it can be bound.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -11,43 +11,42 @@ use scheduler::Choice;
 use super::devices::awaited;
 use super::pending::Waiting;
 
-/// How long a pod keeps a node while its volumes are made, as upstream.
+/// How long a pod holds its node while its volumes are provisioned, as upstream.
 const LONGEST: Duration = Duration::from_secs(600);
 
-/// A pod that waits for its volumes.
+/// A pod that waits for its claims.
 #[derive(Clone, Debug)]
 pub(super) struct Reservation {
-    /// The pod.
     pub(super) waiting: Waiting,
-    /// Its node.
+    /// The assigned node.
     pub(super) node: String,
-    /// What was chosen for its claims.
+    /// The binding or provisioning decision for each claim.
     pub(super) choices: Vec<Choice>,
-    /// Its claims of devices, by namespace and name.
+    /// Its ResourceClaims, as `namespace/name`.
     pub(super) devices: Vec<String>,
-    /// Until when it waits.
+    /// The deadline.
     until: Duration,
 }
 
 impl Reservation {
-    /// All that it waits for.
+    /// Returns the keys of all claims that the pod waits for.
     fn claims(&self) -> impl Iterator<Item = String> {
         let storage = self.choices.iter().map(|choice| choice.claim().to_owned());
         storage.chain(self.devices.iter().map(|claim| awaited(claim)))
     }
 }
 
-/// See the file's head.
+/// The reservations, indexed by pod, claim and deadline.
 #[derive(Debug, Default)]
 pub(super) struct Reserved {
     pods: HashMap<String, Reservation>,
-    /// By claim, those that wait for it.
+    /// The pods that wait for each claim.
     by_claim: HashMap<String, BTreeSet<String>>,
     timed: BTreeSet<(Duration, String)>,
 }
 
 impl Reserved {
-    /// A pod has a node, but for its claims.
+    /// Adds a pod that has a node and waits for its claims.
     pub(super) fn add(
         &mut self,
         key: &str,
@@ -65,12 +64,12 @@ impl Reserved {
         self.pods.insert(key.to_owned(), pod);
     }
 
-    /// A pod that waits.
+    /// Returns a pod's reservation.
     pub(super) fn get(&self, key: &str) -> Option<&Reservation> {
         self.pods.get(key)
     }
 
-    /// A pod waits no longer.
+    /// Removes a pod's reservation.
     pub(super) fn remove(&mut self, key: &str) -> Option<Reservation> {
         let gone = self.pods.remove(key)?;
         self.timed.remove(&(gone.until, key.to_owned()));
@@ -84,17 +83,17 @@ impl Reserved {
         Some(gone)
     }
 
-    /// The pods that wait for a claim.
+    /// Returns the pods that wait for a claim.
     pub(super) fn waiting_for(&self, claim: &str) -> Vec<String> {
         self.by_claim.get(claim).into_iter().flatten().cloned().collect()
     }
 
-    /// The pods that have waited too long.
+    /// Returns the pods whose deadline has passed.
     pub(super) fn overdue(&self, now: Duration) -> Vec<String> {
         self.timed.iter().take_while(|(until, _)| *until <= now).map(|(_, key)| key.clone()).collect()
     }
 
-    /// When the next one has.
+    /// Returns the next deadline.
     pub(super) fn next_due(&self) -> Option<Duration> {
         self.timed.first().map(|(until, _)| *until)
     }
@@ -110,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_is_found_by_its_claims_until_it_is_removed_or_overdue() {
+    fn finds_pod_by_claim_until_removed_or_overdue() {
         let mut reserved = Reserved::default();
         let waiting = Waiting { pod: Arc::new(Pod::default()), object: Arc::new(Value::Null) };
         let choices = ["n/c", "n/d"].map(|claim| Choice::Provision { claim: claim.into() });

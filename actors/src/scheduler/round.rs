@@ -1,4 +1,4 @@
-//! One round of scheduling: everything there is, then what changes, until the watch breaks off. Main type: [`Round`].
+//! One run of the scheduling loop: lists all objects, then follows changes until a watch fails.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,31 +18,31 @@ use super::pending::{Pending, Waiting};
 use super::reserved::Reserved;
 use supervisor::Error;
 
-/// Bindings under way at once: they share commits, and leave room for other writers.
+/// Concurrent bindings. They share commits but leave capacity for other writers.
 const BINDS_AT_ONCE: usize = 64;
 
-/// Tellings under way at once. Past it they wait for the next try.
+/// Concurrent status writes. Beyond this limit they are skipped until the pod's next attempt.
 const TOLD_AT_ONCE: usize = 256;
 
-/// Pods placed between two chances for others to run.
+/// Pods scheduled between yields to the runtime.
 const PLACED_AT_ONCE: usize = 32;
 
-/// Records read at the start between two chances for others to run.
+/// Records loaded between yields during the initial list.
 const RECORDS_AT_ONCE: usize = 256;
 
-/// What pods that are bound, or change their labels, may help against.
+/// Filters that may pass after a pod is bound or its labels change.
 const BY_PODS: &[&str] = &["InterPodAffinity", "PodTopologySpread"];
 
-/// What pods that go may help against, beside.
+/// Additional filters that may pass after a pod is removed.
 const BY_ROOM: &[&str] = &["NodePorts", "NodeResourcesFit", "VolumeRestrictions", "NodeVolumeLimits"];
 
-/// What a claim, a volume, a class or a driver may help against.
+/// Filters that may pass after a change to a PersistentVolumeClaim, volume, StorageClass or CSI driver.
 const BY_STORAGE: &[&str] = &["VolumeBinding", "VolumeZone", "NodeVolumeLimits"];
 
-/// What a claim, a class or a driver of devices may help against.
+/// Filters that may pass after a change to a ResourceClaim, DeviceClass or ResourceSlice.
 const BY_DEVICES: &[&str] = &["DynamicResources"];
 
-/// See the file's head.
+/// The state of the scheduling loop.
 pub(super) struct Round {
     pub(super) client: SchedulerClient,
     pub(super) snapshot: ClusterSnapshot,
@@ -54,22 +54,22 @@ pub(super) struct Round {
     started: Instant,
 }
 
-/// Whom the changes heard in a turn may help.
+/// Which unschedulable pods the changes of one iteration may help.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Helped {
-    /// Those refused for the sake of other pods.
+    /// Pods rejected because of other pods' placement.
     pods: bool,
-    /// Those refused for what other pods take.
+    /// Pods rejected because of resources that other pods use.
     room: bool,
-    /// Those refused for the sake of their claims.
+    /// Pods rejected because of their volumes.
     pub(super) storage: bool,
-    /// Those refused for the sake of devices.
+    /// Pods rejected because of devices.
     pub(super) devices: bool,
     everybody: bool,
 }
 
 impl Helped {
-    /// The filters whose refusals may not hold any more; `None` where that is nobody's, no names where it is everybody's.
+    /// Returns the filters whose rejections may no longer apply. `None` means no filter, and an empty list means all.
     fn filters(self) -> Option<Vec<&'static str>> {
         let mut filters = Vec::new();
         if self.pods {
@@ -88,18 +88,18 @@ impl Helped {
     }
 }
 
-/// Writing that ended.
+/// The result of a background write.
 pub(super) enum Ended {
     Bound(Bound),
-    /// What was chosen for claims.
+    /// The volume decisions for these claims were written.
     Chosen(Vec<String>, Result<(), Error>),
-    /// Claims of devices are this pod's; where not, also those that did not get what was promised.
+    /// A pod's ResourceClaims were reserved. An error lists the claims whose assumed allocation was not written.
     Granted(String, Result<(), (Vec<String>, Error)>),
-    /// A pod was told to go for this one.
+    /// A victim was preempted for this pod.
     Evicted(String, Result<(), Error>),
 }
 
-/// A binding that ended.
+/// The result of a binding.
 pub(super) struct Bound {
     key: String,
     object: Arc<Value>,
@@ -108,7 +108,7 @@ pub(super) struct Bound {
 }
 
 impl Round {
-    /// Schedules until something breaks off.
+    /// Schedules pods until an error occurs.
     pub(super) async fn run(client: SchedulerClient) -> Result<Infallible, Error> {
         client.ready().await?;
         let view = client.context.view().await?;
@@ -137,7 +137,7 @@ impl Round {
         }
     }
 
-    /// Hears what there is to hear, then places what can be placed.
+    /// Waits for one event, then schedules the pods that are ready.
     async fn turn(&mut self, news: &mut News) -> Result<(), Error> {
         let due = [self.pending.next_due(), self.reserved.next_due()].into_iter().flatten().min();
         let due = due.map(|due| self.started + due);
@@ -198,7 +198,7 @@ impl Round {
                     self.helped.everybody = true;
                 }
             }
-            Err(error) => warn!(%error, node = name, "node takes no pods"),
+            Err(error) => warn!(%error, node = name, "failed to parse a Node; scheduling no pods on it"),
         }
     }
 
@@ -219,7 +219,7 @@ impl Round {
         let mine = pod.scheduler == NAME && !pod.deleting && !pod.gated;
         if mine {
             let pod = Arc::new(pod);
-            // What was decided since is told by a later change.
+            // Apply the nomination only if it changed. A newer local decision will arrive in a later change.
             if self.pending.get(key).is_none_or(|known| known.pod.nominated != pod.nominated) {
                 self.snapshot.nominate(&pod, &pod.nominated);
             }
@@ -229,7 +229,7 @@ impl Round {
         }
     }
 
-    /// A pod needs no node, or not any more.
+    /// Handles a pod that does not need a node, or no longer does.
     fn gone(&mut self, key: &str) {
         self.pending.remove(key);
         self.release(key);
@@ -240,7 +240,7 @@ impl Round {
         }
     }
 
-    /// A pod counts no longer.
+    /// Records that a pod's resources were freed.
     fn made_room(&mut self) {
         (self.helped.pods, self.helped.room) = (true, true);
     }
@@ -266,7 +266,7 @@ impl Round {
 
     fn bind(&mut self, key: String, waiting: Waiting, placement: Placement) {
         let Placement { node, score, feasible, choices, grants } = placement;
-        debug!(pod = key, node, score, feasible, "pod placed");
+        debug!(pod = key, node, score, feasible, "selected a node for a pod");
         self.snapshot.withdraw(&key);
         self.snapshot.assume(waiting.pod.clone(), &node);
         if choices.is_empty() && grants.is_empty() {
@@ -288,7 +288,7 @@ impl Round {
         });
     }
 
-    /// Has written what was chosen for a pod's claims; it is bound once they are.
+    /// Starts writing the volume decisions for a pod's claims. The pod is bound once the claims are.
     fn choose(&mut self, node: String, choices: &[Choice]) {
         let todo = self.promise(choices, &node);
         let claims = choices.iter().map(|choice| choice.claim().to_owned()).collect();
@@ -309,14 +309,14 @@ impl Round {
             Ended::Chosen(claims, result) => self.chosen(&claims, &result),
             Ended::Granted(pod, result) => self.granted(&pod, result),
             Ended::Evicted(pod, Err(error)) => {
-                debug!(%error, pod, "a less important pod stays");
+                debug!(%error, pod, "failed to preempt a pod");
                 self.snapshot.withdraw(&pod);
             }
             Ended::Evicted(_, Ok(())) => {}
         }
     }
 
-    /// A pod that waited for its volumes or devices does not get its node.
+    /// Unreserves the node of a pod that waited for volumes or devices, and requeues the pod.
     pub(super) fn give_up(&mut self, key: &str, plugin: &str, why: &str) {
         let Some(gone) = self.release(key) else { return };
         self.snapshot.forget(key);
@@ -334,7 +334,7 @@ impl Round {
         match result {
             Ok(()) => self.client.tell_bound(&object, &node),
             Err(error) => {
-                debug!(%error, pod = key, node, "pod not bound");
+                debug!(%error, pod = key, node, "failed to bind a pod");
                 self.snapshot.forget(&key);
                 self.pending.failed(&key, self.now());
                 self.made_room();
@@ -346,17 +346,17 @@ impl Round {
         let preemption = preempt(&waiting.pod, &mut self.snapshot, &mut why);
         let nominated = preemption.map(|preemption| self.make_room_for(&waiting.pod, preemption));
         let message = why.to_string();
-        debug!(pod = key, message, "pod has no node");
+        debug!(pod = key, message, "pod is unschedulable");
         self.free(&waiting.pod.uid, why.to_free.as_slice());
         self.pending.park(key, self.now(), why.refused_by);
         let (client, object) = (self.client.clone(), waiting.object.clone());
         self.tell(async move { client.tell_waiting(&object, "Unschedulable", &message, nominated.as_deref()).await });
     }
 
-    /// Has less important pods go; returns the node from which they do.
+    /// Starts evicting the victims, and returns the nominated node.
     fn make_room_for(&mut self, pod: &Arc<Pod>, preemption: Preemption) -> String {
         let Preemption { node, victims, outdone, .. } = preemption;
-        debug!(pod = pod.key(), node, victims = victims.len(), "less important pods go");
+        debug!(pod = pod.key(), node, victims = victims.len(), "preempting pods");
         self.snapshot.nominate(pod, &node);
         for other in outdone {
             self.snapshot.withdraw(&other.key());

@@ -1,4 +1,4 @@
-//! The part of a [`Round`] that is about storage: claims, volumes and classes, and the pods that wait for them.
+//! The [`Round`] methods for storage: claims, volumes, StorageClasses and the pods that wait for them.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use super::reserved::Reservation;
 use super::round::Round;
 use supervisor::Error;
 
-/// The part of upstream's scheduler that waits for volumes.
+/// The upstream scheduler plugin that waits for volumes.
 const STORAGE: &str = "VolumeBinding";
 
 impl Round {
@@ -26,7 +26,7 @@ impl Round {
         self.helped.storage = true;
     }
 
-    /// It may be heard of before or after the claim that has it.
+    /// A volume's change may arrive before or after its claim's.
     pub(super) fn hear_volume(&mut self, name: &str, object: Option<Value>) {
         let reference = |field: &str| object.as_ref().map_or("", |one| text(one, &format!("/spec/claimRef/{field}")));
         let claim = format!("{}/{}", reference("namespace"), reference("name"));
@@ -44,15 +44,15 @@ impl Round {
         let name = key.rsplit('/').next().unwrap_or_default();
         for pod in self.reserved.waiting_for(key) {
             match given_back {
-                // Another node may be had: the words are upstream's.
+                // The pod may get another node. The message is upstream's.
                 true => self.give_up(&pod, STORAGE, &format!("provisioning failed for PVC {name:?}")),
                 false => self.go_on(&pod),
             }
         }
     }
 
-    /// Keeps what was chosen from others. What of it is to be written, for no other pod has it written: the claims as they
-    /// are, and the volume of each that has one.
+    /// Assumes the volume decisions, so that other pods cannot take them. Returns those that no other pod is already
+    /// writing: each claim with its volume, if it has one.
     pub(super) fn promise(&mut self, choices: &[Choice], node: &str) -> Vec<(Value, Option<Value>)> {
         let storage = &mut self.snapshot.storage;
         let news: Vec<&Choice> = choices.iter().filter(|choice| storage.promise(choice, node)).collect();
@@ -66,7 +66,8 @@ impl Round {
         news.into_iter().filter_map(chosen).collect()
     }
 
-    /// What was chosen for claims is written, or could not be: then no pod that waits for one of them gets its node.
+    /// Handles the result of writing volume decisions. After a failure, every pod that waits for one of the claims is
+    /// unreserved.
     pub(super) fn chosen(&mut self, claims: &[String], result: &Result<(), Error>) {
         let waiting: BTreeSet<String> = claims.iter().flat_map(|claim| self.reserved.waiting_for(claim)).collect();
         for pod in waiting {
@@ -77,7 +78,7 @@ impl Round {
         }
     }
 
-    /// Binds a pod once all its claims are bound, to volumes that its node reaches, and its devices can be used.
+    /// Binds a pod once all its claims are bound to volumes that its node can access, and its devices are ready.
     pub(super) fn go_on(&mut self, key: &str) {
         let storage = &self.snapshot.storage;
         let Some(pod) = self.reserved.get(key) else { return };
@@ -85,7 +86,7 @@ impl Round {
             return;
         }
         if !reaches(&pod.waiting.pod, &pod.node, &self.snapshot) {
-            return self.give_up(key, STORAGE, "its claims got volumes that the node does not reach");
+            return self.give_up(key, STORAGE, "its claims were bound to volumes that the node cannot access");
         }
         match self.has_devices(&pod.waiting.pod.uid, &pod.devices) {
             Ok(true) => {}
@@ -97,14 +98,14 @@ impl Round {
         }
     }
 
-    /// A pod waits for its volumes no longer.
+    /// Removes a pod's reservation and its assumed volumes.
     pub(super) fn release(&mut self, key: &str) -> Option<Reservation> {
         let gone = self.reserved.remove(key)?;
         gone.choices.iter().for_each(|choice| self.snapshot.storage.forget(choice));
         Some(gone)
     }
 
-    /// Gives up those that have waited too long.
+    /// Unreserves the pods whose deadline has passed.
     pub(super) fn expire(&mut self) {
         for key in self.reserved.overdue(self.now()) {
             let waits_for_devices = self.reserved.get(&key).is_some_and(|pod| pod.choices.is_empty());

@@ -1,5 +1,5 @@
-//! Compares the voters' states every few minutes, and raises an alarm where one differs. What is compared and how is
-//! [`membership::audit`]'s; this hashes, writes and tells.
+//! The consistency check: compares hashes of the voters' state every few minutes and logs an error if they differ. The
+//! `membership` crate defines what is compared.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,23 +15,22 @@ use tracing::error;
 use crate::context::Context;
 use supervisor::{Error, Next, Rules, Work};
 
-/// Between two rounds. Hashing a state of 1 GB takes about a second of one core.
+/// Interval between rounds. Hashing 1 GB of state takes about one second of CPU time.
 const PERIOD: Duration = Duration::from_secs(300);
 
-/// How the host treats [`Audit`].
+/// Supervision settings for [`ConsistencyCheck`].
 pub(crate) const RULES: Rules<()> = Rules { name: "audit", deadline: Duration::from_secs(120), resync: None };
 
-/// See the file's head.
+/// The actor that hashes the state, records the hash and reports mismatches.
 pub(crate) struct Audit {
     context: Arc<Context>,
-    /// When this node began a round, or to lead.
+    /// When this node started the last round or became the leader.
     since: Mutex<Option<Instant>>,
-    /// What was told last.
+    /// Revision of the last round that was reported.
     told: Mutex<Revision>,
 }
 
 impl Audit {
-    /// Serves the node of this context.
     pub(crate) fn new(context: Arc<Context>) -> Self {
         Self { context, since: Mutex::default(), told: Mutex::default() }
     }
@@ -50,7 +49,7 @@ impl Audit {
     }
 
     async fn answer(&self, revision: Revision) -> Result<(), Error> {
-        // Where the window no longer reaches back, the next round finds this node in time.
+        // Skip the round if its revision has left the history window. The next round covers this node.
         let Some(view) = self.context.raft.as_of(revision) else { return Ok(()) };
         let hash = tokio::task::spawn_blocking(move || hash(&view)).await?;
         self.context.write(Vec::new(), vec![audit::answer(self.context.id(), revision, hash)]).await
@@ -65,11 +64,11 @@ impl Audit {
             let peers = self.context.peers.load();
             let name = |id: &NodeId| peers.get(*id).map_or(id.to_string(), |peer| peer.name.clone());
             let nodes: Vec<_> = found.others.iter().map(name).collect();
-            error!(?nodes, revision = found.revision.0, "the state of these voters differs from that of the others");
+            error!(?nodes, revision = found.revision.0, "consistency check failed: the state of these voters differs from the other voters");
         }
     }
 
-    /// The leader begins the next round when it is time.
+    /// Starts the next round if this node is the leader and the round is due.
     async fn begin(&self) -> Result<Next, Error> {
         let Some(term) = self.context.leading() else {
             *self.since.lock() = None;

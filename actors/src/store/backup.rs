@@ -1,8 +1,8 @@
-//! `mesh backup`: the replicated state of a running cluster, at one revision, as an archive. Main type: [`Backup`].
+//! Implements `mesh backup`: archives the replicated state of a running cluster at one revision.
 //!
-//! Only a voter makes one, since it holds every Secret in the clear and the key of the cluster's own: a node that is no voter
-//! may be anybody's. Leaves out what a new history forgets: past events, answers to past requests. Taken back by
-//! [`crate::restore`].
+//! Only a voter can take a backup, because it contains every Secret in plain text and the cluster key, and non-voters
+//! are less trusted. A backup omits what a restored cluster discards anyway: past watch events and cached request
+//! results. `mesh restore` reads it back.
 
 use std::io;
 
@@ -17,29 +17,29 @@ pub mod archive;
 
 pub use archive::Header;
 
-/// Why there is no backup.
+/// An error while taking a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The node does not hold the state, or not the key to its secrets.
-    #[error("node {node} is no voter and holds no secrets of the cluster: run this on {voters}")]
+    /// The node does not hold the state or the cluster key.
+    #[error("node {node} is not a voter and does not hold the cluster's secrets: run this on {voters}")]
     NoVoter {
-        /// The node that was asked.
+        /// Name of this node.
         node: String,
         /// Names of the voters.
         voters: String,
     },
-    /// The newest state cannot be told from an older one, or not be had.
-    #[error("no backup ({0}): is a majority of the voters up? `mesh status` tells")]
+    /// The latest state could not be confirmed or read.
+    #[error("cannot take a backup ({0}): run `mesh status` to check that a majority of the voters is up")]
     State(#[from] consensus::PictureError),
-    /// The cluster key was replaced, and this node has not taken the new one yet.
-    #[error("the cluster's key was replaced just now: run this again in a moment")]
+    /// The cluster key was rotated, and this node does not have the new one yet.
+    #[error("the cluster key was just rotated: try again in a moment")]
     KeyReplaced,
-    /// The state holds no cluster.
+    /// The state contains no cluster record.
     #[error("this node is not part of a cluster")]
     Unfounded,
 }
 
-/// A picture of the cluster's state, to be written somewhere.
+/// A snapshot of the cluster's state, ready to be written.
 pub struct Backup {
     header: Header,
     state: Snapshot,
@@ -52,12 +52,13 @@ impl std::fmt::Debug for Backup {
 }
 
 impl Backup {
-    /// The state with all that was acknowledged anywhere before the call. Cheap: it shares memory with the running state.
+    /// Takes a snapshot that includes every write acknowledged before the call. It is cheap, because it shares memory
+    /// with the live state.
     ///
     /// # Errors
-    /// [`BackupError`].
+    /// See [`BackupError`].
     pub async fn take(context: &Context) -> Result<Self, BackupError> {
-        // Others are not answered by the leader either.
+        // Check the role first: the leader would reject a non-voter's request anyway.
         let held = key(context).await?;
         let state = context.raft.picture().await?;
         let cluster_key = Secrets::key_of(&state.view(), &held).ok_or(BackupError::KeyReplaced)?;
@@ -75,18 +76,18 @@ impl Backup {
         Ok(Self { header, state })
     }
 
-    /// What it is of.
+    /// Returns the backup's metadata.
     pub fn header(&self) -> &Header {
         &self.header
     }
 
-    /// The archive's bytes, in order. Each piece is made when it is asked for.
+    /// Returns the archive's bytes in order. Each chunk is produced lazily.
     pub fn pieces(&self) -> impl Iterator<Item = io::Result<Vec<u8>>> {
         archive::write(&self.header, self.state.chunks().map(|chunk| chunk.map_err(io::Error::other)))
     }
 }
 
-/// The key of the cluster's secrets, which only a voter has.
+/// Returns the cluster key, which only voters hold.
 async fn key(context: &Context) -> Result<SealKey, BackupError> {
     let view = context.view().await.map_err(|_| BackupError::Unfounded)?;
     let votes = member::member(&view, context.id()).is_some_and(|member| member.role == Role::Voter);

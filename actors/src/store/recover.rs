@@ -1,7 +1,7 @@
-//! `mesh recover`: one node of a cluster whose other voters are lost for good goes on alone. Main type: [`Survivor`].
+//! Implements `mesh recover`: makes one surviving node the only voter after the other voters are permanently lost.
 //!
-//! Runs while the node does not. The new history is written beside the old one and takes its place in one step, so that a
-//! crash leaves either; the old one is kept. See `consensus::found_anew` for how the two are told apart.
+//! It runs while the node is stopped. The new Raft log is written next to the old one and swapped in atomically, so a
+//! crash leaves one of them intact. The old log is kept. A new incarnation distinguishes the two histories.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,58 +23,58 @@ use crate::membership::joining::peer;
 use crate::pki::secrets::{Secrets, SecretsError};
 use crate::pki::{cluster_key, rotation};
 
-/// Where those of the new history are written.
+/// Staging directory of the new log and snapshot.
 pub(crate) const NEW_LOG: &str = "raft.new";
 
-/// What the folder with the old history is called afterwards, before its incarnation.
+/// Name prefix of the old log's directory after recovery. The new incarnation is appended.
 const OLD_LOG: &str = "raft.before-recovery-to";
 
 /// The start of 2026. A clock that shows an earlier time has not been set.
 const EARLIEST_MICROS: u64 = 1_767_225_600_000_000;
 
-/// Why nothing was recovered; everything is as before.
+/// An error during recovery. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// No node ever ran here.
-    #[error("{0} holds no member of a cluster: name its data directory with --data-dir")]
+    /// The directory has never held a node.
+    #[error("{0} holds no member of a cluster: specify the node's data directory with --data-dir")]
     NoNode(PathBuf),
-    /// The data directory.
+    /// The data directory cannot be used.
     #[error(transparent)]
     Home(#[from] HomeError),
-    /// The node's identity.
+    /// The node's identity cannot be loaded.
     #[error(transparent)]
     Identity(#[from] net_cluster::IdentityError),
-    /// A node runs, or the disk fails.
+    /// The node is still running, or the disk failed.
     #[error(transparent)]
     Disk(#[from] wal::DiskError),
-    /// Log or snapshot.
+    /// The log or snapshot cannot be read or written.
     #[error(transparent)]
     Record(#[from] consensus::RecoverError),
-    /// The state does not allow it.
+    /// The stored state does not allow a recovery.
     #[error("{path} cannot be recovered from: {source}")]
     Refused {
         /// The data directory.
         path: PathBuf,
-        /// Why.
+        /// The reason.
         source: RecoveryRefused,
     },
-    /// The secrets.
+    /// The cluster's secrets could not be created.
     #[error(transparent)]
     Secrets(#[from] SecretsError),
-    /// A certificate could not be made.
+    /// A certificate could not be issued.
     #[error(transparent)]
     Certificate(#[from] net_cluster::ca::CaError),
-    /// The file system does not swap or move the folders.
+    /// Swapping or renaming a directory failed.
     #[error("{path}: {source}")]
     Move {
-        /// Which folder.
+        /// The affected directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: std::io::Error,
     },
 }
 
-/// What a stopped node has, and what recovering comes to.
+/// A stopped node's state and the planned recovery.
 pub struct Survivor {
     home: Home,
     identity: Identity,
@@ -91,20 +91,20 @@ impl std::fmt::Debug for Survivor {
     }
 }
 
-/// What was done.
+/// The result of a recovery.
 #[derive(Debug)]
 pub struct Recovered {
     /// The revision that the new history starts from.
     pub revision: u64,
-    /// Where the old history is kept.
+    /// Where the old log is kept.
     pub old: PathBuf,
 }
 
 impl Survivor {
-    /// Reads what there is; changes nothing. Blocks.
+    /// Reads the node's state without changing it. Blocks.
     ///
     /// # Errors
-    /// [`RecoverError`], also where a node runs on this data directory.
+    /// See [`RecoverError`]. Also fails if a node is running on this data directory.
     pub fn open(data_dir: &Path) -> Result<Self, RecoverError> {
         let no_node = || RecoverError::NoNode(data_dir.into());
         if !data_dir.join(LOG).is_dir() {
@@ -119,38 +119,38 @@ impl Survivor {
         let incarnation = next_incarnation(member::cluster(&view).map_or(0, |cluster| cluster.incarnation));
         let recovery = survive(&view, identity.id(), &recorded.voters, incarnation, request_id());
         let recovery = recovery.map_err(|source| RecoverError::Refused { path: data_dir.into(), source })?;
-        // One that was replaced while this node was down opens nothing.
+        // A key that was rotated while this node was down no longer decrypts the secrets.
         let key = cluster_key::load(&home)?.filter(|key| Secrets::key_of(&view, key).is_some());
         Ok(Self { home, identity, known, media, recorded, recovery, key })
     }
 
-    /// The node's name.
+    /// Returns the node's name.
     pub fn name(&self) -> &str {
         &self.known.name
     }
 
-    /// What it comes to.
+    /// Returns the planned recovery.
     pub fn recovery(&self) -> &Recovery {
         &self.recovery
     }
 
-    /// The newest revision on this disk.
+    /// Returns the latest revision on this disk.
     pub fn revision(&self) -> u64 {
         self.recorded.state.revision().0
     }
 
-    /// Entries on this disk of which it is not known whether they were ever acknowledged.
+    /// Returns the number of log entries on this disk that are not known to be committed.
     pub fn unconfirmed(&self) -> u64 {
         self.recorded.unconfirmed
     }
 
-    /// Whether this node voted, as far as it knew: one that did not may be far behind.
+    /// Returns whether this node was a voter according to its own log. A non-voter may be far behind.
     pub fn voted(&self) -> bool {
         self.recorded.voters.contains(&self.identity.id())
     }
 
-    /// Whether this node has the key of the cluster's secrets. Without it they are made anew: kubeconfigs, tokens of
-    /// ServiceAccounts and join tokens end.
+    /// Returns whether this node has the cluster key. Without it the secrets are regenerated, which invalidates
+    /// kubeconfigs, ServiceAccount tokens and join tokens.
     pub fn has_secrets(&self) -> bool {
         self.key.is_some()
     }
@@ -158,7 +158,7 @@ impl Survivor {
     /// Makes this node the cluster's only voter. Blocks.
     ///
     /// # Errors
-    /// [`RecoverError`]; the node goes on as before then.
+    /// See [`RecoverError`]. The node then continues as before.
     pub fn recover(mut self) -> Result<Recovered, RecoverError> {
         if self.key.is_none() {
             self.renew_secrets()?;
@@ -174,7 +174,7 @@ impl Survivor {
         Ok(Recovered { revision: state.revision().0, old: kept })
     }
 
-    /// A cluster without its secrets gets new ones.
+    /// Generates new secrets for a cluster whose key is lost.
     fn renew_secrets(&mut self) -> Result<(), RecoverError> {
         let secrets = Secrets::create(&self.recovery.cluster.id, clock::system())?;
         let key = SealKey::random(&mut rand::rng());
@@ -186,8 +186,8 @@ impl Survivor {
     }
 }
 
-/// Puts new secrets in force instead of whatever there is: members get new certificates, ServiceAccount tokens are renewed, and
-/// join tokens, which pin the old authority, end.
+/// Returns the operations that replace the cluster's secrets. Members then get new certificates, ServiceAccount tokens
+/// are renewed, and join tokens are deleted because they pin the old CA.
 pub(crate) fn in_force(secrets: &Secrets, key: &SealKey, view: &View) -> Vec<Op> {
     let now = Authorities { node: secrets.node.fingerprint(), since: unix_now() };
     let mut ops = vec![Op::Delete(keys::ROTATION.into()), member::put(keys::AUTHORITIES.into(), &now)];
@@ -197,7 +197,7 @@ pub(crate) fn in_force(secrets: &Secrets, key: &SealKey, view: &View) -> Vec<Op>
     ops
 }
 
-/// The voter's own certificate.
+/// Issues the surviving voter's certificate.
 pub(crate) fn certificate(
     secrets: &Secrets,
     to: &Recovery,
@@ -207,21 +207,22 @@ pub(crate) fn certificate(
     secrets.node.issue_for(&profile, identity.key(), clock::system(), net_cluster::ca::CA_VALIDITY)
 }
 
-/// Above the old one, and told apart from that of any other recovery from the same state.
+/// Returns an incarnation that is higher than `old` and has random low bits, to distinguish it from other recoveries
+/// from the same state.
 pub(crate) fn next_incarnation(old: u64) -> u64 {
     (old >> u32::BITS).saturating_add(1) << u32::BITS | u64::from(rand::random::<u32>())
 }
 
-/// How far a new history moves the revision. It starts at the present time in microseconds, so that restoring the same
-/// backup twice never reuses a revision: no cluster makes a million changes a second. A clock that is evidently wrong is
-/// replaced by `random`, which makes an overlap unlikely.
+/// Returns how far a new history advances the revision. It starts at the current time in microseconds, so that
+/// restoring the same backup twice never reuses a revision: no cluster makes a million changes a second. If the clock
+/// is evidently wrong, `random` is used instead, which makes an overlap unlikely.
 fn revision_jump(revision: u64, unix_micros: u64, random: u16) -> u64 {
     let ahead = unix_micros.checked_sub(revision).filter(|ahead| *ahead > 1 && unix_micros >= EARLIEST_MICROS);
     // The recovery's own command takes one revision.
     ahead.map_or(RECOVERY_JUMP * (1 + u64::from(random)), |ahead| ahead - 1)
 }
 
-/// Writes the new history beside the old one.
+/// Writes the new log and snapshot to the staging directory.
 pub(crate) fn write(
     home: &Home,
     disk_key: &[u8; 32],
@@ -241,7 +242,7 @@ pub(crate) fn write(
     Ok(consensus::found_anew(&media, recorded, voter, &recovery.command, incarnation)?)
 }
 
-/// What the node knows before its log is open.
+/// Updates the files that the node reads before it opens its log.
 pub(crate) fn remember(
     home: &Home,
     known: &mut Membership,
@@ -253,7 +254,7 @@ pub(crate) fn remember(
     known.members = member::members(&view).iter().map(peer).collect();
     known.removed = membership::removed(&view).into_iter().map(|(id, key)| Removed { id, key }).collect();
     home.save_membership(known)?;
-    // It is heard anew, from the log.
+    // The feed is rebuilt from the log.
     let feed = home.path(FEED);
     match std::fs::remove_file(&feed) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => moved(&feed, Err(error)),
@@ -266,7 +267,7 @@ fn media(home: &Home, name: &str, disk_key: &[u8; 32]) -> Result<consensus::Medi
     Ok(consensus::Media::new(Arc::new(FileDisk::open(&home.path(name))?), keys))
 }
 
-/// Each folder takes the other's name, in one step.
+/// Atomically exchanges two directories.
 fn swap(new: &Path, old: &Path) -> Result<(), RecoverError> {
     let swapped = renameat2(AT_FDCWD, new, AT_FDCWD, old, RenameFlags::RENAME_EXCHANGE);
     moved(old, swapped.map_err(Into::into))?;
@@ -283,7 +284,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_restore_of_one_backup_starts_above_every_revision_of_the_first() {
+    fn second_restore_starts_above_revisions_of_first() {
         let (now, minute) = (EARLIEST_MICROS + 1, 60_000_000);
         // The second backup is of a cluster that was itself restored a minute ago.
         for backup in [700, now - minute + 700] {
@@ -293,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_clock_still_moves_the_revision_far_ahead() {
+    fn wrong_clock_still_advances_revision() {
         for (revision, clock) in [(700, 5_000_000), (EARLIEST_MICROS + 9, EARLIEST_MICROS)] {
             assert_eq!([0, 4].map(|random| revision_jump(revision, clock, random)), [RECOVERY_JUMP, 5 * RECOVERY_JUMP]);
         }

@@ -1,10 +1,10 @@
-//! `mesh restore`: a node with an empty data directory takes a backup's state over and founds its cluster anew, alone. Main
-//! type: [`Restore`].
+//! Implements `mesh restore`: recreates a cluster from a backup, as a single node in an empty data directory.
 //!
-//! It is the same cluster to its users: kubeconfigs, tokens of ServiceAccounts and join tokens go on, since the keys travel
-//! in the backup; unless new authorities are asked for, which end them all. To its former members it is another: they are
-//! forgotten, and refused for ever. Everything is written into a folder of its own and then moved, `member.json` last: what was
-//! cut short is no node (see [`UNFINISHED`]).
+//! To its users it is the same cluster. The backup contains the keys, so kubeconfigs, ServiceAccount tokens and join
+//! tokens stay valid unless new CAs are requested. The former members are removed and permanently rejected.
+//!
+//! Files are written to a staging directory and then moved into place, `member.json` last, so an interrupted restore
+//! does not leave a usable node (see [`UNFINISHED`]).
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek};
@@ -26,80 +26,80 @@ use crate::store::backup::Header;
 use crate::store::backup::archive::{self, ArchiveError};
 use crate::store::recover::{self, RecoverError, certificate, in_force, next_incarnation, remember};
 
-/// How large a part of the file is read at once.
+/// Read buffer size.
 const READ_BYTES: usize = 1 << 20;
 
-/// Why nothing was restored; the data directory is no node, as before.
+/// An error during a restore. The data directory still holds no node.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// The backup cannot be used.
+    /// The backup file is invalid.
     #[error("{path} cannot be restored: {source}")]
     Archive {
-        /// The backup.
+        /// Path of the backup.
         path: PathBuf,
-        /// Why.
+        /// The reason.
         source: ArchiveError,
     },
-    /// Made by a cluster whose commands this binary may not understand.
+    /// The backup's feature level is newer than this binary supports.
     #[error(
-        "{path} is of a cluster with feature level {level}, and this release knows up to {ours}: restore it with release \
-         {release} or a later one"
+        "{path} is from a cluster with feature level {level}, and this release supports up to {ours}: restore \
+         it with release {release} or later"
     )]
     Level {
-        /// The backup.
+        /// Path of the backup.
         path: PathBuf,
-        /// Its level.
+        /// The backup's feature level.
         level: u32,
-        /// The newest this binary knows.
+        /// The highest level that this binary supports.
         ours: u32,
-        /// What wrote it.
+        /// The release that wrote the backup.
         release: String,
     },
-    /// The backup is whole, but holds no cluster.
+    /// The backup is intact but contains no cluster.
     #[error("{path} cannot be restored: {source}")]
     Refused {
-        /// The backup.
+        /// Path of the backup.
         path: PathBuf,
-        /// Why.
+        /// The reason.
         source: RecoveryRefused,
     },
-    /// There is something already.
-    #[error("{path} is not empty (it holds {found}): name an empty data directory with --data-dir")]
+    /// The data directory is not empty.
+    #[error("{path} is not empty (it holds {found}): specify an empty data directory with --data-dir")]
     NotEmpty {
         /// The data directory.
         path: PathBuf,
-        /// Something in it.
+        /// One of the entries found in it.
         found: String,
     },
-    /// The data directory or the backup.
+    /// An I/O error on the data directory or the backup.
     #[error("{path}: {source}")]
     Io {
-        /// Which.
+        /// The affected path.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The new node.
+    /// The new node's settings are invalid.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// Its data directory.
+    /// The data directory cannot be used.
     #[error(transparent)]
     Home(#[from] crate::home::HomeError),
-    /// Its identity.
+    /// The node's identity could not be created.
     #[error(transparent)]
     Identity(#[from] net_cluster::IdentityError),
-    /// Its certificate.
+    /// The node's certificate could not be issued.
     #[error(transparent)]
     Certificate(#[from] net_cluster::ca::CaError),
-    /// The cluster's secrets.
+    /// The cluster's secrets could not be read or created.
     #[error(transparent)]
     Secrets(#[from] SecretsError),
-    /// The new history.
+    /// The new Raft log could not be written.
     #[error(transparent)]
     History(#[from] RecoverError),
 }
 
-/// A backup that is whole, and an empty data directory.
+/// A verified backup and an empty data directory, ready to be restored.
 pub struct Restore {
     header: Header,
     state: State,
@@ -116,11 +116,10 @@ impl std::fmt::Debug for Restore {
 }
 
 impl Restore {
-    /// Reads the backup, and makes the identity of the node that these settings are of. `heard` is told of each part of the
-    /// file as it is read, in bytes. Blocks.
+    /// Reads the backup and creates the new node's identity. Calls `progress` with the byte count of each read. Blocks.
     ///
     /// # Errors
-    /// [`RestoreError`]; nothing was deleted.
+    /// See [`RestoreError`]. Nothing was deleted.
     pub fn open(path: &Path, config: &Config, heard: impl FnMut(u64)) -> Result<Self, RestoreError> {
         let into = &config.data_dir;
         if !former_node::is_present(into) {
@@ -132,7 +131,7 @@ impl Restore {
         let refused = |source| RestoreError::Refused { path: path.into(), source };
         let cluster = member::cluster(&view).ok_or_else(|| refused(RecoveryRefused::Unfounded))?;
         io(into, former_node::archive(into))?;
-        // What follows may fail for want of room: then nothing but the empty folder is left.
+        // The next steps may fail for lack of disk space. In that case, leave only the empty directory.
         let home = Home::open(&into.join(UNFINISHED)).inspect_err(|_| discard(into))?;
         let identity = Identity::load_or_create(&home.path("identity"), &mut rand::rng());
         let identity = identity.inspect_err(|_| discard(into))?;
@@ -142,21 +141,21 @@ impl Restore {
         Ok(Self { header, state, recovery, identity, home, into: into.clone() })
     }
 
-    /// What the backup is of.
+    /// Returns the backup's metadata.
     pub fn header(&self) -> &Header {
         &self.header
     }
 
-    /// What restoring comes to.
+    /// Returns the planned restore.
     pub fn recovery(&self) -> &Recovery {
         &self.recovery
     }
 
-    /// Makes the data directory that of the cluster's only member; returns the revision that it starts from. `new_authorities`: no
-    /// credential from before is worth anything, be it in the backup or in another's hands. Blocks.
+    /// Makes the data directory that of the cluster's only member, and returns its starting revision. With
+    /// `new_authorities`, all earlier credentials become invalid, including those in the backup. Blocks.
     ///
     /// # Errors
-    /// [`RestoreError`]; no node starts in the data directory then.
+    /// See [`RestoreError`]. No node starts in the data directory after a failure.
     pub fn restore(self, new_authorities: bool) -> Result<u64, RestoreError> {
         let (home, into) = (self.home.clone(), self.into.clone());
         let revision = self.write(new_authorities).inspect_err(|_| discard(&into))?;
@@ -199,21 +198,22 @@ impl Restore {
     }
 }
 
-/// What a backup holds that could be restored.
+/// A summary of a restorable backup.
 #[derive(Debug)]
 pub struct Verified {
-    /// What it is of.
+    /// The backup's metadata.
     pub header: Header,
-    /// Kubernetes objects in it.
+    /// Number of Kubernetes objects.
     pub objects: usize,
-    /// Names of the members then.
+    /// Names of the members at the time of the backup.
     pub members: Vec<String>,
 }
 
-/// Reads a backup as a restore would, to its last secret, and changes nothing. `heard` is as in [`Restore::open`]. Blocks.
+/// Reads a backup as a restore would, including decrypting its secrets, and changes nothing. `progress` is as in
+/// [`Restore::open`]. Blocks.
 ///
 /// # Errors
-/// [`RestoreError`] says why it could not be restored.
+/// Returns the reason why the backup could not be restored.
 pub fn verify(path: &Path, heard: impl FnMut(u64)) -> Result<Verified, RestoreError> {
     let (header, state) = load(path, heard)?;
     let view = state.view();
@@ -226,7 +226,7 @@ pub fn verify(path: &Path, heard: impl FnMut(u64)) -> Result<Verified, RestoreEr
     Ok(Verified { header, objects, members })
 }
 
-/// Moves all of it to where a node looks for it; the membership comes last, since it is what makes it a node.
+/// Moves the staged files into the data directory. `member.json` goes last, because it marks the directory as a node's.
 fn take_place(home: &Home, into: &Path) -> Result<(), RestoreError> {
     let moves = [
         ("identity", "identity"),
@@ -250,12 +250,12 @@ fn empty(path: &Path) -> Result<(), RestoreError> {
     }
 }
 
-/// Ends what was begun. What cannot be removed keeps a node from starting here, and says so then.
+/// Deletes the staging directory. If that fails, the remains keep a node from starting, with an error that says so.
 fn discard(into: &Path) {
     let _ = std::fs::remove_dir_all(into.join(UNFINISHED));
 }
 
-/// Reads the file twice: that it is whole, and that this release knows what it holds; then what it holds.
+/// Reads the file twice: first to verify its checksum and feature level, then to load its content.
 fn load(path: &Path, heard: impl FnMut(u64)) -> Result<(Header, State), RestoreError> {
     let failed = |source| RestoreError::Archive { path: path.into(), source };
     let mut source = Heard { from: io(path, File::open(path))?, heard };
@@ -273,7 +273,7 @@ fn load(path: &Path, heard: impl FnMut(u64)) -> Result<(Header, State), RestoreE
     Ok((header, state))
 }
 
-/// Tells of what is read.
+/// A reader that reports its progress.
 struct Heard<F> {
     from: File,
     heard: F,

@@ -1,4 +1,4 @@
-//! Objects and the records they are stored as: keys, the split body, what selectors and indexes see.
+//! Converts between objects and store records: keys, the split body, and the data for selectors and indexes.
 
 use std::sync::Arc;
 
@@ -7,10 +7,10 @@ use bytes::Bytes;
 use serde_json::{Map, Value};
 use store::{Body, Key, Op, Pairs, Record, Revision};
 
-/// Key of an object, as [`api::key`] lays it out. Versions of a kind share it.
+/// Returns an object's key, in the layout of [`api::key`]. All versions of a kind share it.
 ///
 /// # Panics
-/// If the kind is not stored: callers look at [`Kind::storage`] first.
+/// If the kind is not stored. Callers check [`Kind::storage`] first.
 #[must_use]
 pub fn key(kind: &Kind, namespace: &str, name: &str) -> Key {
     let prefix = kind.storage.as_ref().expect("only stored kinds have keys").prefix;
@@ -18,10 +18,10 @@ pub fn key(kind: &Kind, namespace: &str, name: &str) -> Key {
     format!("{prefix}/{namespace}/{name}").into()
 }
 
-/// Prefix of the keys of a collection; ends with `/`.
+/// Returns the key prefix of a collection, ending in `/`.
 ///
 /// # Panics
-/// As [`key`].
+/// See [`key`].
 #[must_use]
 pub fn prefix(kind: &Kind, namespace: &str) -> Key {
     let prefix = kind.storage.as_ref().expect("only stored kinds have keys").prefix;
@@ -31,19 +31,19 @@ pub fn prefix(kind: &Kind, namespace: &str) -> Key {
     }
 }
 
-/// A random UUID. The library's own way asks the kernel each time.
+/// Returns a random UUID. Unlike the library's constructor, this avoids a system call each time.
 #[must_use]
 pub fn uid() -> String {
     uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string()
 }
 
-/// Name in a key: its last segment.
+/// Returns the object name in a key, which is its last segment.
 #[must_use]
 pub fn name_of(key: &str) -> &str {
     key.rsplit('/').next().unwrap_or(key)
 }
 
-/// Canonical JSON in two parts around the revision's digits.
+/// Encodes an object as canonical JSON, split where the digits of the `resourceVersion` go.
 #[must_use]
 pub fn encode(object: &Value) -> Body {
     let mut out = Vec::with_capacity(1024);
@@ -63,7 +63,7 @@ pub fn encode(object: &Value) -> Body {
     Body { head: all.slice(..split), tail: all.slice(split..) }
 }
 
-/// Writes metadata with an empty `resourceVersion` in its place; returns where the digits go.
+/// Writes metadata with an empty `resourceVersion`, and returns the offset for its digits.
 fn write_metadata(out: &mut Vec<u8>, metadata: &Map<String, Value>) -> usize {
     const NAME: &str = "resourceVersion";
     let mut split = None;
@@ -104,25 +104,25 @@ fn write(out: &mut Vec<u8>, value: &Value) {
     serde_json::to_writer(out, value).expect("a Value is always JSON");
 }
 
-/// The stored object of a record, its `resourceVersion` filled in.
+/// Decodes a record's stored object and sets its `resourceVersion`.
 ///
 /// # Panics
-/// If the record is no JSON, which only this crate's writers could have caused.
+/// If the record is not JSON, which would be a bug in this crate's writers.
 #[must_use]
 pub fn decode(record: &Record) -> Value {
     decode_at(record, record.modified)
 }
 
-/// As [`decode`], at another revision (that of a deletion).
+/// Like [`decode`], but with another revision, such as that of a deletion.
 ///
 /// # Panics
-/// As [`decode`].
+/// See [`decode`].
 #[must_use]
 pub fn decode_at(record: &Record, revision: Revision) -> Value {
     api::bounds::parse_stored(&record.body.render(revision)).expect("records are written as JSON")
 }
 
-/// The object of a record as this version of its kind serves it.
+/// Decodes a record's object and converts it to the served version `kind`.
 #[must_use]
 pub fn served(kind: &Kind, record: &Record) -> Value {
     let mut object = decode(record);
@@ -130,7 +130,7 @@ pub fn served(kind: &Kind, record: &Record) -> Value {
     object
 }
 
-/// The operation that stores an object (stored form).
+/// Returns the operation that stores an object, which must be in its stored form.
 #[must_use]
 pub fn put(kind: &'static Kind, key: Key, object: &Value) -> Op {
     let kind = kind.stored();
@@ -143,7 +143,7 @@ pub fn put(kind: &'static Kind, key: Key, object: &Value) -> Op {
     }
 }
 
-/// The record a [`put`] makes at a revision.
+/// Returns the record that a [`put`] creates at a revision.
 #[must_use]
 pub fn record(op: Op, created: Option<Revision>, modified: Revision) -> Option<Arc<Record>> {
     let Op::Put { key, body, labels, fields, indexes } = op else { return None };
@@ -155,7 +155,7 @@ fn labels(object: &Value) -> Pairs {
     pairs.filter_map(|(name, value)| Some((name.into(), value.as_str()?.into()))).collect()
 }
 
-/// What field selectors see of an object.
+/// Returns the fields that field selectors can match.
 #[must_use]
 pub fn fields(kind: &Kind, object: &Value) -> Pairs {
     let text = |pointer: &str| read::text(object, pointer);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn splits_around_the_revision_only() {
+    fn splits_body_at_resource_version() {
         check(
             json!({"metadata": {"name": "a", "uid": "u"}}),
             r#"{"metadata":{"name":"a","resourceVersion":"7","uid":"u"}}"#,

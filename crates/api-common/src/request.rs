@@ -7,31 +7,31 @@ use store::{Record, Revision};
 
 use crate::ApiError;
 
-/// What is done, as RBAC names it.
+/// An API verb, as used by RBAC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Verb {
-    /// One object is read.
+    /// Read one object.
     Get,
-    /// A collection is read.
+    /// Read a collection.
     List,
-    /// A collection is followed.
+    /// Watch a collection.
     Watch,
-    /// An object is made.
+    /// Create an object.
     Create,
-    /// An object is replaced.
+    /// Replace an object.
     Update,
-    /// An object is changed in part.
+    /// Modify part of an object.
     Patch,
-    /// An object is removed.
+    /// Delete an object.
     Delete,
-    /// A collection is emptied.
+    /// Delete all objects in a collection.
     DeleteCollection,
-    /// A pod is asked, through `proxy`, what may be asked of it. RBAC has no word for that: only a rule for all verbs has it.
+    /// An HTTP `OPTIONS` request through `proxy`. RBAC has no verb for it, so only a wildcard rule allows it.
     Options,
 }
 
 impl Verb {
-    /// As RBAC rules and discovery write it.
+    /// Returns the name used in RBAC rules and discovery.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -47,7 +47,7 @@ impl Verb {
         }
     }
 
-    /// Does it change nothing?
+    /// Returns whether the verb is read-only.
     #[must_use]
     pub fn reads(self) -> bool {
         matches!(self, Self::Get | Self::List | Self::Watch)
@@ -60,9 +60,9 @@ pub enum BodyType {
     /// JSON.
     #[default]
     Json,
-    /// YAML, or JSON, which is YAML.
+    /// YAML, which includes JSON.
     Yaml,
-    /// Protobuf, of a built-in kind.
+    /// Protobuf, for built-in kinds.
     Protobuf,
     /// RFC 6902.
     JsonPatch,
@@ -79,36 +79,36 @@ pub enum BodyType {
 pub struct Items {
     /// The collection's revision.
     pub revision: Revision,
-    /// Its objects, in key order.
+    /// The objects, in key order.
     pub records: Vec<Arc<Record>>,
-    /// Where to go on; empty at the end.
+    /// The token for the next page, or empty on the last page.
     pub continue_token: String,
-    /// How many are left after this page, where known.
+    /// The number of objects after this page, if known.
     pub remaining: Option<usize>,
 }
 
-/// One change as a watcher sees it.
+/// A watch event.
 #[derive(Clone, Debug)]
 pub enum Change {
-    /// It is there now, or was at the start.
+    /// The object was added, or existed when the watch started.
     Added(Arc<Record>),
-    /// It has changed.
+    /// The object was modified.
     Modified(Arc<Record>),
-    /// It is gone, or no longer wanted, since this revision.
+    /// The object was deleted, or stopped matching the selector, at this revision.
     Deleted(Arc<Record>, Revision),
-    /// Nothing up to here was missed; `initial` ends the initial state.
+    /// The watcher has received all changes up to a revision.
     Bookmark {
-        /// Up to where.
+        /// The revision reached.
         revision: Revision,
-        /// Does it end the initial state?
+        /// Whether this bookmark ends the initial events.
         initial: bool,
     },
-    /// The last one: why the watch ends.
+    /// The watch failed. This is the last event.
     Failed(ApiError),
 }
 
 impl Change {
-    /// About how large its object is.
+    /// Returns the approximate size of the event's object.
     #[must_use]
     pub fn bytes(&self) -> usize {
         match self {

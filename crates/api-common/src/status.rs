@@ -1,5 +1,6 @@
-//! The one mapping of everything that can go wrong to a Kubernetes `Status`.
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/common-definitions/status/>.
+//! Maps every error to a Kubernetes `Status`.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/common-definitions/status/>.
 
 use api::{
     field::Errors,
@@ -9,21 +10,21 @@ use api::{
 use serde_json::{Value, json};
 use store::{ReadError, WatchError, WriteError};
 
-/// Seconds a client is asked to wait before it tries again.
+/// The `Retry-After` value, in seconds.
 const RETRY_SECONDS: u32 = 1;
 
-/// Media types answers can be had in.
+/// Supported media types of responses.
 const OFFERED: [&str; 3] = ["application/json", "application/yaml", api::protobuf::MEDIA];
 
-/// Those that watches can be had in.
+/// Supported media types of watches.
 const STREAMED: [&str; 2] = ["application/json;stream=watch", "application/vnd.kubernetes.protobuf;stream=watch"];
 
-/// An answer that says no.
+/// An API error response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ApiError {
-    /// What the client reads.
+    /// The Status sent to the client.
     pub status: Box<Status>,
-    /// `metadata.continue` of the Status: how to go on with an expired list.
+    /// The Status's `metadata.continue`, with which an expired list can be continued.
     pub continue_token: Option<String>,
     /// Seconds for the `Retry-After` header.
     pub retry_after: Option<u32>,
@@ -44,14 +45,14 @@ impl From<Status> for ApiError {
     }
 }
 
-/// A kind's resource, as messages name it.
+/// Returns a kind's group and resource, for error messages.
 #[must_use]
 pub fn resource(kind: &Kind) -> GroupResource<'_> {
     GroupResource::new(kind.group, kind.plural)
 }
 
 impl ApiError {
-    /// HTTP status code.
+    /// Returns the HTTP status code.
     #[must_use]
     pub fn code(&self) -> u16 {
         self.status.code
@@ -62,7 +63,7 @@ impl ApiError {
         self
     }
 
-    /// 404: no object of this name.
+    /// 404: the object does not exist.
     #[must_use]
     pub fn not_found(kind: &Kind, name: &str) -> Self {
         Status::not_found(resource(kind), name).into()
@@ -80,7 +81,7 @@ impl ApiError {
         Status::already_exists(resource(kind), name).into()
     }
 
-    /// 409: the name is taken by an object that is about to go.
+    /// 409: the name is taken by an object that is being deleted.
     #[must_use]
     pub fn still_exists(kind: &Kind, name: &str) -> Self {
         let mut taken = Self::already_exists(kind, name);
@@ -94,25 +95,25 @@ impl ApiError {
         Status::generate_name_conflict(resource(kind), name, RETRY_SECONDS).into()
     }
 
-    /// 409: `why` it cannot be done to the object as it is now.
+    /// 409: the request conflicts with the object's current state.
     #[must_use]
     pub fn conflict(kind: &Kind, name: &str, why: &str) -> Self {
         Status::conflict(resource(kind), name, why).into()
     }
 
-    /// 409: the client has seen an older version.
+    /// 409: the client's resource version is outdated.
     #[must_use]
     pub fn modified(kind: &Kind, name: &str) -> Self {
         Status::modified(resource(kind), name).into()
     }
 
-    /// 409: guards kept failing although the client asked for no particular version.
+    /// 409: a write without a resource version kept conflicting with other writes.
     #[must_use]
     pub fn contended(kind: &Kind, name: &str) -> Self {
-        Self::conflict(kind, name, "it changed during each of several tries; please try again").retry()
+        Self::conflict(kind, name, "the object was modified concurrently on every attempt; please try again").retry()
     }
 
-    /// 422: the object breaks its kind's rules.
+    /// 422: the object is invalid.
     #[must_use]
     pub fn invalid(group: &str, kind: &str, name: &str, errors: &Errors) -> Self {
         Status::invalid(GroupResource::new(group, kind), name, errors).into()
@@ -128,7 +129,7 @@ impl ApiError {
         Status::forbidden(resource(kind), name, why).into()
     }
 
-    /// 403 for a path that is no object.
+    /// 403 for a non-resource path.
     #[must_use]
     pub fn forbidden_path(user: &str, verb: &str, path: &str) -> Self {
         let why = format!("User {user:?} cannot {verb} path {path:?}");
@@ -148,7 +149,7 @@ impl ApiError {
         Status::failure(405, "MethodNotAllowed", message, Some(Details::default())).into()
     }
 
-    /// 405, for a kind whose definition is being deleted.
+    /// 405 for a create while the kind's CRD is terminating.
     #[must_use]
     pub fn ending(kind: &Kind) -> Self {
         let message = "create not allowed while custom resource definition is terminating";
@@ -168,7 +169,7 @@ impl ApiError {
         Status::not_acceptable(&STREAMED).into()
     }
 
-    /// 415, naming what is taken.
+    /// 415, listing the accepted media types.
     #[must_use]
     pub fn unsupported_media(accepted: &[&str]) -> Self {
         Status::unsupported_media_type(accepted).into()
@@ -180,12 +181,12 @@ impl ApiError {
         Status::too_many_requests("Too many requests, please try again later.", RETRY_SECONDS).into()
     }
 
-    /// 410: the revision asked for is gone.
+    /// 410: the requested revision has been compacted.
     pub fn expired(message: impl Into<String>) -> Self {
         Status::expired(message).into()
     }
 
-    /// 504: the revision asked for has not come.
+    /// 504: the requested revision has not been reached.
     #[must_use]
     pub fn too_large_version(wanted: u64, newest: u64) -> Self {
         let cause = ("ResourceVersionTooLarge".into(), "Too large resource version".into());
@@ -201,7 +202,7 @@ impl ApiError {
         Status::timeout("request did not complete within the allotted timeout", 0).into()
     }
 
-    /// 503, try again soon.
+    /// 503 with a `Retry-After` header.
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self::from(Status::service_unavailable(message)).retry()
     }
@@ -211,7 +212,7 @@ impl ApiError {
         Status::internal_error(why).into()
     }
 
-    /// The Status object.
+    /// Returns the Status as JSON.
     #[must_use]
     pub fn to_json(&self) -> Value {
         let mut status = serde_json::to_value(&self.status).unwrap_or_default();
@@ -225,7 +226,7 @@ impl ApiError {
 impl From<ReadError> for ApiError {
     fn from(error: ReadError) -> Self {
         match error {
-            ReadError::NoQuorum(_) => Self::unavailable(format!("{error}; please try again or ask another node")),
+            ReadError::NoQuorum(_) => Self::unavailable(format!("{error}; please try again or use another node")),
             ReadError::Ahead { wanted, newest } => Self::too_large_version(wanted.0, newest.0),
         }
     }
@@ -262,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn speaks_as_kubernetes_does() {
+    fn messages_match_upstream() {
         let (map, lease) = (&api::kinds::config_map::CONFIG_MAP, &api::kinds::lease::LEASE);
         check(ApiError::not_found(map, "a"), 404, "NotFound", "configmaps \"a\" not found");
         check(ApiError::not_found(lease, "a"), 404, "NotFound", "leases.coordination.k8s.io \"a\" not found");

@@ -1,4 +1,4 @@
 //! The Kubernetes version that this server reports.
 
-/// The API level served, as `/version` tells it.
+/// The Kubernetes version reported by `/version`.
 pub const GIT_VERSION: &str = concat!("v1.36.0+mesh.", env!("CARGO_PKG_VERSION"));

@@ -1,7 +1,7 @@
-//! What clients are told about the types we serve: OpenAPI documents with upstream's names and descriptions.
+//! OpenAPI documents for the served types, with upstream's names and descriptions.
 //!
-//! The only crate that depends on k8s-openapi, which is large: nothing on the request path needs it. Everything here
-//! is rendered when asked for, from two sources: the type crate's schemas and [`api::facts`].
+//! This is the only crate that depends on k8s-openapi, which is large and not needed on the request path. Documents are
+//! rendered on demand from the schemas of k8s-openapi and from [`api::type_info`].
 
 pub mod openapi;
 mod schemas;

@@ -1,11 +1,10 @@
-//! OpenAPI documents of what is served, in the shape kube-apiserver gives them: `/openapi/v3` (an index and a document
-//! per group version) and `/openapi/v2` (one document).
+//! Renders OpenAPI documents as kube-apiserver serves them: `/openapi/v3` (an index and one document per group version)
+//! and `/openapi/v2` (a single document).
 //!
-//! Main entries: [`v3`], [`index`], [`v2`]. Pure and deterministic, so that a content hash can name a document; a document
-//! takes some milliseconds, so callers keep what they rendered. Spec:
-//! <https://kubernetes.io/docs/concepts/overview/kubernetes-api/#openapi-interface-definition>.
+//! Rendering is pure and deterministic, so a content hash can identify a document. It takes a few milliseconds, so
+//! callers cache the result. The deprecated `/watch/` paths and security schemes are omitted.
 //!
-//! Leaves out: the deprecated `/watch/` paths, security schemes.
+//! See <https://kubernetes.io/docs/concepts/overview/kubernetes-api/#openapi-interface-definition>.
 
 mod custom;
 mod enrich;
@@ -18,7 +17,7 @@ use crate::schemas;
 use api::custom::Custom;
 use serde_json::{Map, Value, json};
 
-/// What is served at one path: a kind and its verbs.
+/// A served resource and its verbs.
 #[derive(Clone, Debug)]
 pub struct Resource {
     /// API group; empty for the core group.
@@ -27,30 +26,30 @@ pub struct Resource {
     pub version: &'static str,
     /// Kind of its objects.
     pub kind: &'static str,
-    /// Name in paths.
+    /// The plural name used in paths.
     pub plural: &'static str,
-    /// Whether objects live in a namespace.
+    /// Whether the resource is namespaced.
     pub namespaced: bool,
-    /// Verbs served.
+    /// The supported verbs.
     pub verbs: &'static [&'static str],
-    /// Parts with a path of their own.
+    /// The subresources.
     pub subresources: Vec<Subresource>,
-    /// Of a custom kind: the name of its type, and the schema that its definition has.
+    /// For a custom kind, its type name and compiled CRD version.
     pub custom: Option<(&'static str, &'static Custom)>,
 }
 
-/// A part of an object with a path of its own.
+/// A subresource and its verbs.
 #[derive(Clone, Debug)]
 pub struct Subresource {
     /// Last segment of its path.
     pub name: &'static str,
     /// Group, version and kind of its body.
     pub body: (&'static str, &'static str, &'static str),
-    /// Verbs served.
+    /// The supported verbs.
     pub verbs: &'static [&'static str],
 }
 
-/// The two document formats and where they differ.
+/// The OpenAPI version of a document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Dialect {
     V2,
@@ -58,7 +57,7 @@ enum Dialect {
 }
 
 impl Dialect {
-    /// What a reference to a schema begins with.
+    /// Returns the prefix of schema references.
     fn ref_prefix(self) -> &'static str {
         match self {
             Self::V2 => "#/definitions/",
@@ -71,7 +70,8 @@ impl Dialect {
     }
 }
 
-/// The document at `/openapi/v3/<path>`: the resources of one group version. `release` is our version, as `/version` tells it.
+/// Renders the document at `/openapi/v3/<path>` for the resources of one group version. `release` is the version that
+/// `/version` reports.
 #[must_use]
 pub fn v3(resources: &[Resource], release: &str) -> Value {
     json!({
@@ -82,7 +82,7 @@ pub fn v3(resources: &[Resource], release: &str) -> Value {
     })
 }
 
-/// The document at `/openapi/v2`: all resources.
+/// Renders the document at `/openapi/v2` for all resources.
 #[must_use]
 pub fn v2(resources: &[Resource], release: &str) -> Value {
     json!({
@@ -93,19 +93,19 @@ pub fn v2(resources: &[Resource], release: &str) -> Value {
     })
 }
 
-/// A document in protobuf: how clients ask for it, and how it is called. The first name has an `@`, which is no valid media type:
-/// client-go asks by it and fails to parse an answer with it.
+/// The protobuf encoding of a document and its media types. The first accepted type contains an `@`, which is invalid:
+/// client-go requests it, but cannot parse a response that uses it.
 #[derive(Clone, Copy, Debug)]
 pub struct Protobuf {
     /// Media types in `Accept`.
     pub accepted: &'static [&'static str],
     /// The `Content-Type`.
     pub media: &'static str,
-    /// Makes it of the document in JSON.
+    /// Encodes a JSON document as protobuf.
     pub encode: fn(&Value) -> Vec<u8>,
 }
 
-/// Of documents made by [`v2`].
+/// The protobuf encoding of [`v2`] documents.
 pub const V2_PROTOBUF: Protobuf = Protobuf {
     accepted: &[
         "application/com.github.proto-openapi.spec.v2@v1.0+protobuf",
@@ -115,7 +115,7 @@ pub const V2_PROTOBUF: Protobuf = Protobuf {
     encode: gnostic::v2,
 };
 
-/// Of documents made by [`v3`].
+/// The protobuf encoding of [`v3`] documents.
 pub const V3_PROTOBUF: Protobuf = Protobuf {
     accepted: &[
         "application/com.github.proto-openapi.spec.v3@v1.0+protobuf",
@@ -125,7 +125,7 @@ pub const V3_PROTOBUF: Protobuf = Protobuf {
     encode: gnostic::v3,
 };
 
-/// The document at `/openapi/v3`. `documents`: path of each group version (see [`path`]) and the hash of its document.
+/// Renders the index at `/openapi/v3`. `documents` yields each group version's [`path`] and the hash of its document.
 pub fn index(documents: impl IntoIterator<Item = (String, String)>) -> Value {
     let entries = documents.into_iter().map(|(path, hash)| {
         let url = json!({ "serverRelativeURL": format!("/openapi/v3/{path}?hash={hash}") });
@@ -134,7 +134,7 @@ pub fn index(documents: impl IntoIterator<Item = (String, String)>) -> Value {
     json!({ "paths": entries.collect::<Map<_, _>>() })
 }
 
-/// Path of a group version: `api/v1`, `apis/apps/v1`.
+/// Returns the path of a group version, such as `api/v1` or `apis/apps/v1`.
 #[must_use]
 pub fn path(group: &str, version: &str) -> String {
     match group {
@@ -147,7 +147,7 @@ impl From<&'static api::kinds::Kind> for Resource {
     fn from(kind: &'static api::kinds::Kind) -> Self {
         let or_own = |other: &'static str, own: &'static str| if other.is_empty() { own } else { other };
         let subresource = |sub: &'static api::kinds::Subresource| {
-            // A body of the core group is told by its version: the group is empty either way.
+            // An empty group can also mean the core group, so the version decides whether the body's group is set.
             let group = if sub.version.is_empty() { kind.group } else { sub.group };
             Subresource { name: sub.name, body: (group, or_own(sub.version, kind.version), sub.kind), verbs: sub.verbs }
         };
@@ -182,7 +182,7 @@ fn definitions(resources: &[Resource], dialect: Dialect) -> Map<String, Value> {
     definitions
 }
 
-/// Full type name of a kind that is served at a resource's paths, if it has a schema.
+/// Returns the full type name of a kind served at a resource's paths, if it has a schema.
 fn type_name(resource: &Resource, (group, version, kind): (&str, &str, &str)) -> Option<&'static str> {
     if let Some((name, _)) = resource.custom
         && (resource.group, resource.kind) == (group, kind)
@@ -192,7 +192,7 @@ fn type_name(resource: &Resource, (group, version, kind): (&str, &str, &str)) ->
     schemas::find(group, version, kind).and(api::facts::of_kind(group, version, kind)).map(|ty| ty.name)
 }
 
-/// How a document tells which kind a schema or operation is about.
+/// Builds an `x-kubernetes-group-version-kind` value.
 fn group_version_kind(group: &str, version: &str, kind: &str) -> Value {
     json!({ "group": group, "version": version, "kind": kind })
 }

@@ -1,6 +1,6 @@
-//! Which built-in kinds have a schema, one row each, and the schemas as upstream's type crate gives them.
+//! The built-in kinds that have a schema in k8s-openapi, and those schemas.
 //!
-//! Main type: [`Row`]. Leaves out unstable versions and what the facts add (`openapi::enrich`).
+//! Unstable versions are omitted. `openapi::enrich` adds the Kubernetes extensions.
 
 use k8s_openapi::{
     Resource,
@@ -39,7 +39,8 @@ fn add<T: JsonSchema>(generator: &mut SchemaGenerator) {
     generator.subschema_for::<T>();
 }
 
-/// All built-in kinds of stable versions. A served kind without a row has no schema and clients see it as free-form.
+/// All built-in kinds of stable versions. A served kind that is missing here has no schema, and clients treat it as
+/// free-form.
 pub const ROWS: &[Row] = &[
     row::<core::Binding>(),
     row::<core::ComponentStatus>(),
@@ -114,14 +115,14 @@ pub const ROWS: &[Row] = &[
     row::<storage::VolumeAttributesClass>(),
 ];
 
-/// The row of a kind.
+/// Looks up a kind.
 pub(crate) fn find(group: &str, version: &str, kind: &str) -> Option<&'static Row> {
     let version = api::facts::described_by(group, version);
     ROWS.iter().find(|row| row.kind == kind && row.group == group && row.version == version)
 }
 
-/// Schemas by type name: of these kinds, all they refer to, and what every document needs (`Status`, `DeleteOptions`,
-/// `ListMeta`, `ObjectMeta`). References begin with `ref_prefix`.
+/// Returns the schemas of these kinds by type name, with all types that they reference and those that every document
+/// needs (`Status`, `DeleteOptions`, `ListMeta`, `ObjectMeta`). References start with `ref_prefix`.
 pub(crate) fn definitions<'a>(kinds: impl Iterator<Item = &'a Row>, ref_prefix: &str) -> Map<String, Value> {
     let settings = SchemaSettings::draft07().with(|settings| {
         settings.definitions_path = ref_prefix.trim_start_matches('#').trim_end_matches('/').to_owned().into();
@@ -146,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_with_a_schema_is_known_to_the_facts() {
+    fn every_kind_with_a_schema_is_in_the_type_table() {
         for row in ROWS {
             assert!(api::facts::of_kind(row.group, row.version, row.kind).is_some(), "{row:?}");
         }
@@ -156,7 +157,7 @@ mod tests {
     fn every_served_kind_has_a_schema() {
         for kind in api::kinds::KINDS {
             let found = find(kind.group, kind.version, kind.kind);
-            assert!(found.is_some(), "{}/{} {} has no row in ROWS", kind.group, kind.version, kind.kind);
+            assert!(found.is_some(), "{}/{} {} has no entry in ROWS", kind.group, kind.version, kind.kind);
         }
     }
 }

@@ -1,21 +1,21 @@
-//! Checks of IP addresses and ranges in fields, in the words of upstream. Main functions: [`ip`], [`range`], [`special`]; [`nth`] counts within one.
+//! Validation of IP addresses and CIDRs in API fields, with upstream's error messages.
 //!
-//! Parsing is strict: no leading zeros, no IPv4 in IPv6 notation by another name. Leaves out who owns which address.
+//! Parsing is strict: leading zeros are rejected. Address allocation is not handled here.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// An address; or what is wrong with the text.
+/// Parses an IP address.
 ///
 /// # Errors
-/// The message of a field error.
+/// Returns the message for a field error.
 pub fn ip(text: &str) -> Result<IpAddr, &'static str> {
     text.parse().map_err(|_| "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)")
 }
 
-/// A range in CIDR notation: its address as written and the length of the prefix in bits.
+/// Parses a CIDR into its address, as written, and its prefix length in bits.
 ///
 /// # Errors
-/// The message of a field error.
+/// Returns the message for a field error.
 pub fn range(text: &str) -> Result<(IpAddr, u8), &'static str> {
     const WHY: &str = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
     let (address, length) = text.split_once('/').ok_or(WHY)?;
@@ -26,7 +26,8 @@ pub fn range(text: &str) -> Result<(IpAddr, u8), &'static str> {
     if bits > most { Err(WHY) } else { Ok((address, bits)) }
 }
 
-/// The address so many after a range's first, which ends in zeros. The API's Service has the first after it, DNS the tenth.
+/// Returns the address at `offset` from a network address. The `kubernetes` Service uses offset 1 and DNS uses offset
+/// 10.
 #[must_use]
 pub fn nth(first: IpAddr, offset: u32) -> IpAddr {
     match first {
@@ -35,14 +36,15 @@ pub fn nth(first: IpAddr, offset: u32) -> IpAddr {
     }
 }
 
-/// What is odd about an address that is let pass: IPv6 can be written in many ways, and controllers that compare texts loop.
+/// Returns a warning if a valid IPv6 address is not in canonical form. Such addresses can make controllers that compare
+/// strings loop.
 #[must_use]
 pub fn odd(text: &str) -> Option<String> {
     let usual = text.parse::<Ipv6Addr>().ok()?.to_string();
     (usual != text).then(|| format!("IPv6 address {text:?} should be in RFC 5952 canonical format ({usual:?})"))
 }
 
-/// As [`odd`], of a range.
+/// Like [`non_canonical_warning`], for a CIDR.
 #[must_use]
 pub fn odd_range(text: &str) -> Option<String> {
     let (address, length) = text.split_once('/')?;
@@ -50,7 +52,7 @@ pub fn odd_range(text: &str) -> Option<String> {
     (usual != text).then(|| format!("IPv6 CIDR value {text:?} should be in RFC 5952 canonical format ({usual:?})"))
 }
 
-/// Why traffic should not be sent to an address given by a user; `None` where it may. Spec: the special ranges of
+/// Returns why a user-supplied address must not receive traffic, or `None` if it may. See the special-purpose ranges of
 /// [IPv4](https://www.iana.org/assignments/iana-ipv4-special-registry/) and
 /// [IPv6](https://www.iana.org/assignments/iana-ipv6-special-registry/).
 #[must_use]
@@ -90,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tells_sound_addresses_and_ranges_from_others() {
+    fn parses_addresses_and_cidrs() {
         for (text, good) in
             [("10.0.0.1", true), ("::1", true), ("010.0.0.1", false), ("a", false), ("1.2.3.4/8", false)]
         {
@@ -103,14 +105,14 @@ mod tests {
     }
 
     #[test]
-    fn counts_alike_in_both_families() {
+    fn nth_works_for_ipv4_and_ipv6() {
         for (first, tenth) in [("10.43.0.0", "10.43.0.10"), ("fd00:43::", "fd00:43::a")] {
             assert_eq!(nth(first.parse().expect("an address"), 10).to_string(), tenth);
         }
     }
 
     #[test]
-    fn names_why_an_address_is_special() {
+    fn reports_special_addresses() {
         let check = |address: &str, word: Option<&str>| {
             let why = special(address.parse().expect("an address"));
             assert_eq!(why.as_deref().map(|why| word.is_some_and(|word| why.contains(word))), word.map(|_| true));

@@ -1,9 +1,11 @@
-//! Server-side apply: a manager states what it wants; its fields are merged in, and those it no longer states go.
+//! Server-side apply: merges a manager's configuration into an object and removes the fields that it no longer
+//! specifies.
 //!
-//! Main function: [`apply`]. What `kubectl apply` said by itself before is no conflict (`client_side`). Spec: <https://kubernetes.io/docs/reference/using-api/server-side-apply/>.
-//! Leaves out: conversion between versions of a kind; defaults and checks of the result (the pipeline does both).
+//! Fields set by an earlier client-side `kubectl apply` do not conflict (see `client_side`). Version conversion,
+//! defaulting and validation are left to the caller. See
+//! <https://kubernetes.io/docs/reference/using-api/server-side-apply/>.
 
-#![allow(clippy::result_large_err, reason = "a refusal ends the request: it is moved once, and boxing it helps nobody")]
+#![allow(clippy::result_large_err, reason = "an error ends the request and is moved only once, so boxing gains nothing")]
 
 use serde_json::{Value, json};
 
@@ -18,15 +20,16 @@ use crate::{
 mod client_side;
 mod merge;
 
-/// Conflicts that the error lists.
+/// Maximum number of conflicts listed in the error.
 const CONFLICTS_SHOWN: usize = 1_000;
 
-/// The object that applying makes of `live` (`None`: it is created), `managedFields` included.
-/// `force` takes fields that others own; without it they are conflicts. Applying the same again changes nothing.
+/// Applies `config` to `live` (`None` on create) and returns the result, including `managedFields`. Applying is
+/// idempotent.
+///
+/// With `force`, takes ownership of conflicting fields from other managers.
 ///
 /// # Errors
-/// 400 where the configuration carries `managedFields`, or an item twice in a list of unique items; 409 listing the
-/// conflicts.
+/// 400 if the configuration contains `managedFields` or a duplicate item in a set or keyed list. 409 on conflicts.
 pub fn apply(
     live: Option<&Value>,
     config: &Value,
@@ -58,7 +61,7 @@ pub fn apply(
     finish(live, before, after, stated, last, others, writer)
 }
 
-/// Removes what was stated last time, is not stated now, and nobody else owns.
+/// Removes the fields that were in the previous configuration, are not in this one, and have no other owner.
 fn prune(merged: &Value, last: &Set, stated: &Set, others: &[Entry], node: Node) -> Value {
     let mut owned = stated.clone();
     others.iter().for_each(|entry| owned.extend(&entry.fields));
@@ -67,7 +70,7 @@ fn prune(merged: &Value, last: &Set, stated: &Set, others: &[Entry], node: Node)
     walk::remove(merged, &gone, node).unwrap_or_else(|| json!({}))
 }
 
-/// The set with every declared field on the way to a member made a member, so that emptied objects can go.
+/// Adds the declared parent fields of each member to the set, so that objects left empty can be removed.
 fn named(set: &Set, node: Node) -> Set {
     set.map_members(&|path| declared(path, node))
 }
@@ -90,7 +93,7 @@ fn declared(path: &[&str], node: Node) -> bool {
     declared
 }
 
-/// Finds conflicts; where forced (or there are none) the others lose what changed.
+/// Fails on conflicts unless forced. Otherwise removes the changed fields from the other managers' entries.
 fn settle(
     before: &Value,
     after: &Value,
@@ -146,7 +149,7 @@ fn finish(
     Ok(after)
 }
 
-/// The 409, in the words kubectl shows.
+/// Builds the 409 status with upstream's conflict message.
 fn refusal(conflicts: &[(&Entry, Set)]) -> Status {
     let mut causes = Vec::new();
     let mut lines = Vec::new();
@@ -184,7 +187,7 @@ fn describe(entry: &Entry) -> String {
     }
 }
 
-/// Whether a place merges item by item or field by field.
+/// Returns whether a node is merged per item or per field, rather than atomically.
 pub(crate) const fn is_granular(node: Node) -> bool {
     !matches!(node.kind, Kind::Leaf(_))
 }

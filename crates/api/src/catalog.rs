@@ -1,16 +1,17 @@
-//! What is served at one moment: the built-in kinds, and those that definitions add. Main type: [`Catalog`].
+//! The set of served kinds: built-in kinds and those added by CRDs.
 //!
-//! A snapshot: who answers a request takes one and keeps it. Leaves out: how definitions become kinds ([`crate::custom`]).
+//! A [`Catalog`] is an immutable snapshot that a handler keeps for the whole request. [`crate::custom`] compiles CRDs
+//! into kinds.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
 
 use crate::kinds::{GROUPS, KINDS, Kind};
 
-/// Group, version, and a name within them.
+/// Group, version, and resource or kind name.
 type Place = (&'static str, &'static str, &'static str);
 
-/// See the file's head.
+/// A snapshot of the served API groups and kinds.
 #[derive(Debug, Default)]
 pub struct Catalog {
     groups: Vec<Group>,
@@ -19,24 +20,24 @@ pub struct Catalog {
     by_kind: HashMap<Place, &'static Kind>,
 }
 
-/// An API group, its served versions in order of preference.
+/// An API group and its served versions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// Name; empty for the core group.
+    /// The group name; empty for the core group.
     pub name: &'static str,
-    /// Versions; the first is the preferred one.
+    /// The versions in order of preference.
     pub versions: Vec<&'static str>,
 }
 
 impl Catalog {
-    /// What is there without any definition.
+    /// Returns the catalog of built-in kinds.
     #[must_use]
     pub fn built_in() -> Arc<Self> {
         static CATALOG: OnceLock<Arc<Catalog>> = OnceLock::new();
         CATALOG.get_or_init(|| Arc::new(Self::with([]))).clone()
     }
 
-    /// The built-in kinds and these. What is built in stays as it is, whatever a definition says.
+    /// Builds a catalog of the built-in kinds plus `custom`. Custom kinds in built-in groups are ignored.
     #[must_use]
     pub fn with(custom: impl IntoIterator<Item = &'static Kind>) -> Self {
         let groups = GROUPS.iter().map(|one| Group { name: one.name, versions: one.versions.to_vec() }).collect();
@@ -67,27 +68,27 @@ impl Catalog {
         self.by_kind.insert((kind.group, kind.version, kind.kind), kind);
     }
 
-    /// Groups in the order discovery tells them.
+    /// Returns the groups in discovery order.
     #[must_use]
     pub fn groups(&self) -> &[Group] {
         &self.groups
     }
 
-    /// The group of this name.
+    /// Looks up a group by name.
     #[must_use]
     pub fn group(&self, name: &str) -> Option<&Group> {
         self.groups.iter().find(|group| group.name == name)
     }
 
-    /// Every kind served, in the order discovery tells them.
+    /// Returns all served kinds in discovery order.
     pub fn kinds(&self) -> impl Iterator<Item = &'static Kind> + '_ {
         self.kinds.iter().copied()
     }
 
-    /// Every kind of stored objects, once: in the version that is stored.
+    /// Returns each persisted kind once, in its storage version.
     pub fn stored(&self) -> impl Iterator<Item = &'static Kind> + '_ {
         let own = |kind: &&'static Kind| kind.storage.as_ref().is_some_and(|storage| storage.other.is_none());
-        // One that is stored in a version which is not served is there all the same.
+        // Include kinds whose storage version is not served.
         let hidden = self.kinds().filter(move |kind| !own(kind) && kind.storage.is_some()).map(Kind::stored);
         let hidden = hidden.filter(|kind| self.by_resource(kind.group, kind.version, kind.plural).is_none());
         let mut seen = Vec::new();
@@ -98,20 +99,20 @@ impl Catalog {
         }))
     }
 
-    /// The kind served at `/apis/<group>/<version>/<plural>` (core: `/api/<version>/<plural>`).
+    /// Returns the kind served at `/apis/<group>/<version>/<plural>` (core group: `/api/<version>/<plural>`).
     #[must_use]
     pub fn by_resource(&self, group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
         self.by_resource.get(&(group, version, plural)).copied()
     }
 
-    /// The kind that an object's `apiVersion` and `kind` name.
+    /// Looks up a kind by an object's `apiVersion` and `kind`.
     #[must_use]
     pub fn by_kind(&self, group: &str, version: &str, kind: &str) -> Option<&'static Kind> {
         self.by_kind.get(&(group, version, kind)).copied()
     }
 }
 
-/// `v2` before `v1` before `v1beta2` before `v1beta1` before `v1alpha1` before all else. Spec:
+/// Returns a sort key for version priority: `v2`, `v1`, `v1beta2`, `v1beta1`, `v1alpha1`, then all others. See
 /// <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definition-versioning/#version-priority>.
 pub(crate) fn rank(version: &str) -> (u8, u64, u64) {
     let number = |text: &str| text.parse::<u64>().ok().filter(|_| !text.starts_with('0'));
@@ -134,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_come_in_the_order_that_clients_prefer() {
+    fn sorts_versions_by_priority() {
         let mut versions =
             ["foo1", "v1", "v11alpha2", "v10", "v1beta1", "foo10", "v2", "v10beta3", "v12alpha1", "v3beta1"];
         versions.sort_by(|a, b| rank(b).cmp(&rank(a)).then(a.cmp(b)));
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_built_in_is_found_by_both_names() {
+    fn finds_built_in_by_resource_and_kind() {
         let catalog = Catalog::built_in();
         for kind in KINDS {
             let found = catalog.by_resource(kind.group, kind.version, kind.plural).expect("served");

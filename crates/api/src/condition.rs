@@ -1,4 +1,6 @@
-//! Conditions of a status: found, set and taken back in one way. Main functions: [`of`], [`set`]. Spec:
+//! Helpers to find, set and remove status conditions.
+//!
+//! See
 //! <https://github.com/kubernetes/community/blob/master/contributors/devel/sig-architecture/api-conventions.md#typical-status-properties>.
 
 use jiff::Timestamp;
@@ -9,33 +11,33 @@ use crate::{
     meta,
 };
 
-/// The condition of this type among these.
+/// Finds the condition of the given type in a list.
 #[must_use]
 pub fn find<'a>(conditions: &'a [Value], kind: &str) -> Option<&'a Value> {
     conditions.iter().find(|one| text(one, "/type") == kind)
 }
 
-/// What an object's status says of this.
+/// Returns the condition of the given type from an object's status.
 #[must_use]
 pub fn of<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
     find(items(object, "/status/conditions"), kind)
 }
 
-/// Whether an object's status says that this is so.
+/// Returns whether the object has this condition with status `True`.
 #[must_use]
 pub fn holds(object: &Value, kind: &str) -> bool {
     of(object, kind).is_some_and(|one| text(one, "/status") == "True")
 }
 
-/// Since when a condition has its status: as before if that was the same.
+/// Returns the `lastTransitionTime` for a condition: the previous one if the status is unchanged, otherwise `now`.
 #[must_use]
 pub fn since(before: Option<&Value>, status: &str, now: Timestamp) -> String {
     let same = before.filter(|one| text(one, "/status") == status).map(|one| text(one, "/lastTransitionTime"));
     same.filter(|time| !time.is_empty()).map_or_else(|| meta::time(now), str::to_owned)
 }
 
-/// Makes a status say this, in the place where it said something of it before. The time of the transition follows
-/// from that, unless it is told.
+/// Adds a condition to a status, or replaces the one of the same type in place. Fills in `lastTransitionTime` if it is
+/// missing.
 pub fn set(status: &mut Value, mut condition: Value, now: Timestamp) {
     if status.is_null() {
         *status = json!({});
@@ -57,14 +59,14 @@ pub fn set(status: &mut Value, mut condition: Value, now: Timestamp) {
     }
 }
 
-/// [`set`], in an object's status.
+/// Like [`set`], but takes the whole object.
 pub fn set_in(object: &mut Value, condition: Value, now: Timestamp) {
     if child(object, "status").is_some() {
         set(&mut object["status"], condition, now);
     }
 }
 
-/// Takes a condition off a status.
+/// Removes a condition from a status.
 pub fn remove(status: &mut Value, kind: &str) {
     let Some(list) = status.get_mut("conditions").and_then(Value::as_array_mut) else { return };
     list.retain(|one| text(one, "/type") != kind);
@@ -78,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_condition_keeps_its_place_and_its_time_while_its_status_stays() {
+    fn keeps_position_and_time_while_status_is_unchanged() {
         let at = |seconds| Timestamp::from_second(seconds).expect("a time");
         let ready = |status: &str, reason: &str| json!({ "type": "Ready", "status": status, "reason": reason });
         let mut pod = json!({ "status": { "conditions": [{ "type": "Own", "status": "True" }] } });

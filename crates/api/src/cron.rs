@@ -1,9 +1,10 @@
-//! Cron schedules: five fields, or a word such as `@hourly`, in a time zone. Main type: [`Schedule`].
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/#schedule-syntax>; what that leaves open is
-//! as in the parser that Kubernetes uses, its messages included, since clients see them.
+//! Cron schedules: five fields or a descriptor such as `@hourly`, in a time zone.
 //!
-//! Time zones are those of the database built in, so that all members of a cluster agree. A time that clocks skip is not
-//! met; one that they repeat is met twice.
+//! See <https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/#schedule-syntax>. Unspecified behavior and
+//! error messages follow the parser that Kubernetes uses, because clients see them.
+//!
+//! Time zones come from a built-in database, so all cluster members agree. A time skipped by a clock change does not
+//! fire; a repeated time fires twice.
 
 use jiff::{Timestamp, civil::Date, tz::TimeZone};
 
@@ -14,48 +15,48 @@ mod field;
 #[cfg(test)]
 mod tests;
 
-/// Years that are searched for the next time: what is not met by then, such as 31 February, never is.
+/// How many years to search for the next time. A schedule with no match by then, such as 31 February, never fires.
 const YEARS: i16 = 5;
 
-/// Shortest time between two of `@every`.
+/// Minimum interval of `@every`.
 const SHORTEST_SECONDS: i64 = 1;
 
-/// When something is to happen again and again.
+/// A parsed cron schedule.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Schedule(Form);
 
 #[derive(Clone, Debug, PartialEq)]
 enum Form {
-    /// At minutes that all fields let pass.
+    /// Fires at each minute that matches the fields.
     At { minute: Field, hour: Field, day: Field, month: Field, weekday: Field, zone: TimeZone },
-    /// So many seconds after the time before.
+    /// Fires at a fixed interval, in seconds.
     Every(i64),
 }
 
-/// Why a text is no schedule.
+/// An error from parsing a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScheduleError {
-    /// Nothing is there.
+    /// The schedule is empty.
     #[error("empty spec string")]
     Empty,
-    /// Its `TZ=` names no time zone.
+    /// `TZ=` names an unknown time zone.
     #[error("provided bad location {0}: unknown time zone {0}")]
     Zone(String),
-    /// A word after `@` that means nothing.
+    /// The `@` descriptor is unknown.
     #[error("unrecognized descriptor: {0}")]
     Word(String),
-    /// What `@every` is followed by is no duration.
+    /// The duration after `@every` is invalid.
     #[error("failed to parse duration {0}: {1}")]
     Duration(String, String),
-    /// Not five fields.
+    /// The schedule does not have five fields.
     #[error("expected exactly 5 fields, found {}: [{}]", .0.len(), .0.join(" "))]
     Fields(Vec<String>),
-    /// A field is at fault.
+    /// A field is invalid.
     #[error("{0}")]
     Field(String),
 }
 
-/// What words stand for.
+/// Descriptors and the fields they expand to.
 const WORDS: &[(&str, &str)] = &[
     ("@yearly", "0 0 1 1 *"),
     ("@annually", "0 0 1 1 *"),
@@ -66,7 +67,7 @@ const WORDS: &[(&str, &str)] = &[
     ("@hourly", "0 * * * *"),
 ];
 
-/// The time zone of this name; its letters' case counts.
+/// Looks up a time zone by its case-sensitive name.
 #[must_use]
 pub fn zone(name: &str) -> Option<TimeZone> {
     if name.is_empty() || name == "UTC" {
@@ -77,10 +78,10 @@ pub fn zone(name: &str) -> Option<TimeZone> {
 }
 
 impl Schedule {
-    /// Reads a schedule that goes by the clocks of a time zone, unless it names one itself.
+    /// Parses a schedule in `zone`, unless the text names its own time zone.
     ///
     /// # Errors
-    /// It is none, in upstream's words.
+    /// Fails with upstream's message if the schedule is invalid.
     pub fn parse(text: &str, zone: &TimeZone) -> Result<Self, ScheduleError> {
         if text.is_empty() {
             return Err(ScheduleError::Empty);
@@ -99,7 +100,7 @@ impl Schedule {
         fields_of(text, zone)
     }
 
-    /// The first time after this one; `None` where there is none in the next years.
+    /// Returns the first scheduled time after `after`, or `None` if there is none within five years.
     #[must_use]
     pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
         match &self.0 {
@@ -131,7 +132,7 @@ impl Schedule {
     }
 }
 
-/// Takes `TZ=...` off the start.
+/// Strips a leading `TZ=...` and returns the rest with the time zone to use.
 fn own_zone<'a>(text: &'a str, given: &TimeZone) -> Result<(&'a str, TimeZone), ScheduleError> {
     let Some(named) = text.strip_prefix("TZ=").or_else(|| text.strip_prefix("CRON_TZ=")) else {
         return Ok((text, given.clone()));
@@ -157,12 +158,12 @@ fn fields_of(text: &str, zone: TimeZone) -> Result<Schedule, ScheduleError> {
     }))
 }
 
-/// When a day begins: mostly at midnight.
+/// Returns the start of a day, which is not always midnight.
 fn start(date: Date, zone: &TimeZone) -> Option<i64> {
     Some(date.to_zoned(zone.clone()).ok()?.timestamp().as_second())
 }
 
-/// Where both fields say something, either will do.
+/// If both the day and the weekday are restricted, a date needs to match only one of them.
 fn is_day(date: Date, day: &Field, weekday: &Field) -> bool {
     let (by_day, by_weekday) = (day.has(date.day()), weekday.has(date.weekday().to_sunday_zero_offset()));
     if day.is_star() || weekday.is_star() { by_day && by_weekday } else { by_day || by_weekday }

@@ -1,8 +1,7 @@
-//! Custom kinds: what a CustomResourceDefinition says, compiled into a [`Kind`] like any other. Main function: [`kinds`].
+//! Custom resources: compiles a CustomResourceDefinition into an ordinary [`Kind`].
 //!
-//! A version is compiled once, whoever asks and however often it is written again: equal ones are one kind. What is compiled
-//! lives as long as the process, which makes a kind a plain reference everywhere (`docs/adr/047-compiled-kinds-stay.md`).
-//! Spec: <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/>.
+//! Compiled versions are interned by content and never freed, so a kind is a `&'static` reference everywhere (ADR 047).
+//! See <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/>.
 
 use std::collections::HashMap;
 use std::sync::{LazyLock, Mutex, PoisonError};
@@ -35,31 +34,31 @@ mod values;
 use path::JsonPath;
 use schema::{Is, Schema};
 
-/// Type of every object's metadata.
+/// The type name of `ObjectMeta`.
 const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 
-/// What a definition says of a version beyond what every kind has.
+/// The CRD-specific parts of one version of a custom kind.
 #[derive(Debug)]
 pub struct Custom {
-    /// What objects are.
+    /// The compiled OpenAPI schema.
     schema: Schema,
-    /// The same, as merging sees it.
+    /// The schema in the form used for merging.
     ty: &'static Type,
-    /// All that it was made of.
+    /// The JSON that this version was compiled from; also its interning key.
     made_of: &'static str,
-    /// Cells between name and age.
+    /// The JSONPath and type of each additional printer column.
     columns: Vec<(JsonPath, &'static str)>,
-    /// Whether only a webhook can make one version of another.
+    /// Whether version conversion requires a webhook.
     pub converts: bool,
-    /// Where its size is, if it has one.
+    /// The field paths of the scale subresource, if it is enabled.
     pub scale: Option<scale::Places>,
-    /// What whoever asks for this version is told, where it is to go.
+    /// The warning for clients, if this version is deprecated.
     pub deprecation: Option<&'static str>,
-    /// Whether the definition ever said something else: what is stored may then lack defaults, and have fields that are gone.
+    /// Whether the CRD's spec was ever updated. If so, stored objects may lack defaults or contain removed fields.
     pub has_changed: bool,
 }
 
-/// The kinds that a definition has served; none before its names are accepted.
+/// Returns the served versions of a CRD as kinds. Empty until the CRD is established.
 #[must_use]
 pub fn kinds(definition: &Value) -> Vec<&'static Kind> {
     if !condition::holds(definition, "Established") {
@@ -76,7 +75,7 @@ pub fn kinds(definition: &Value) -> Vec<&'static Kind> {
     served.map(kind).collect()
 }
 
-/// The kind whose form is stored, whether or not it is served.
+/// Returns the kind of the storage version, even if that version is not served.
 #[must_use]
 pub fn stored(definition: &Value) -> Option<&'static Kind> {
     let stored = items(definition, "/spec/versions").iter().find(|version| is_true(version, "/storage"))?;
@@ -103,7 +102,7 @@ fn interned(definition: &Value, version: &Value, stored: Option<&'static Kind>) 
     kind
 }
 
-/// For ever: see the file's head.
+/// Leaks a string. Compiled kinds live as long as the process.
 fn keep(text: &str) -> &'static str {
     Box::leak(text.to_owned().into_boxed_str())
 }
@@ -165,14 +164,14 @@ fn compile(definition: &Value, version: &Value, stored: Option<&'static Kind>, m
     }))
 }
 
-/// As upstream names types of custom kinds: `com.example.stable.v1.CronTab`.
+/// Builds the type name as upstream does: `com.example.stable.v1.CronTab`.
 fn type_name(group: &str, version: &str, kind: &str) -> String {
     let mut words: Vec<&str> = group.split('.').rev().collect();
     words.extend([version, kind]);
     words.join(".")
 }
 
-/// `.spec.size` as a JSON pointer.
+/// Converts a path such as `.spec.size` to a JSON pointer.
 fn pointer(path: &str) -> String {
     path.replace('.', "/")
 }
@@ -183,7 +182,7 @@ fn selectable(field: &Value) -> SelectableField {
     SelectableField { label, stored: label, pointers: keep_all(vec![keep(&pointer(path))]), default: "" }
 }
 
-/// Name, what the definition wants, and the age where it wants nothing.
+/// Returns the Name column followed by the CRD's printer columns, or by Age if it has none.
 fn columns(printed: &[Value]) -> Vec<Column> {
     use crate::kinds::columns::{AGE, NAME};
     let column = |one: &Value| Column {
@@ -201,12 +200,12 @@ fn columns(printed: &[Value]) -> Vec<Column> {
     std::iter::once(NAME).chain(own).chain(printed.is_empty().then_some(AGE)).collect()
 }
 
-/// The type of whole objects: what the schema says, and what every object has.
+/// Builds the root type from the schema's properties plus `apiVersion`, `kind` and `metadata`.
 fn root_type(name: &'static str, schema: &Schema) -> &'static Type {
     let implied = ["apiVersion", "kind", "metadata"];
     let own = schema.properties.iter().filter(|(name, _)| !implied.contains(name));
     let mut fields: Vec<Field> = own.map(|(field, schema)| field_of(name, field, schema)).collect();
-    let meta = facts::ty(OBJECT_META).expect("every table has it");
+    let meta = facts::ty(OBJECT_META).expect("ObjectMeta is a built-in type");
     fields.push(Field::own("apiVersion", Shape::String, ListKind::Unmarked, false));
     fields.push(Field::own("kind", Shape::String, ListKind::Unmarked, false));
     fields.push(Field::own("metadata", Shape::own(meta), ListKind::Unmarked, false));
@@ -240,7 +239,8 @@ fn shape(path: &str, schema: &Schema) -> Shape {
 }
 
 impl Custom {
-    /// The schema as its definition has it. Read anew each time: documents are made rarely, and kept.
+    /// Returns the schema as written in the CRD. It is parsed on each call, because OpenAPI documents are built rarely
+    /// and cached.
     #[must_use]
     pub fn written(&self) -> Value {
         let all: Value = serde_json::from_str(self.made_of).unwrap_or_default();
@@ -249,16 +249,16 @@ impl Custom {
 }
 
 impl Kind {
-    /// How its objects merge.
+    /// Returns the type that describes how objects of this kind are merged.
     #[must_use]
     pub fn ty(&self) -> Option<&'static Type> {
         self.hooks.custom.map_or_else(|| facts::ty(self.type_name), |custom| Some(custom.ty))
     }
 
-    /// Brings an object into the form that its type has, dropping what that does not know: see [`strict::conform`].
+    /// Normalizes an object to its type and drops unknown fields. See [`strict::conform`].
     ///
     /// # Errors
-    /// A wrong type; values of custom kinds are checked later.
+    /// Fails if a value has the wrong type. Values of custom kinds are validated later.
     pub fn conform(&self, object: &mut Value) -> Result<Vec<String>, DecodeError> {
         match self.hooks.custom {
             Some(custom) => prune::whole(object, &custom.schema),
@@ -266,14 +266,14 @@ impl Kind {
         }
     }
 
-    /// Drops what the schema of a custom kind does not know; others know all that is stored of them.
+    /// Prunes unknown fields from a custom resource. Does nothing for built-in kinds.
     pub(crate) fn prune(&self, object: &mut Value) {
-        // What was stored is an object with metadata.
+        // This cannot fail: stored objects have valid metadata.
         _ = self.hooks.custom.map(|custom| prune::whole(object, &custom.schema));
     }
 
-    /// Brings a stored object of a custom kind into the form that its definition has today. Defaults are those of the stored
-    /// version, as upstream has it. A webhook's answer is of this version already.
+    /// Prunes and defaults a stored custom resource against the current CRD. As upstream, defaults come from the
+    /// storage version. An object converted by a webhook is already in this version.
     pub(crate) fn bring_up_to_date(&self, object: &mut Value, stored: Option<&Self>) {
         let is_converted = stored.is_some() && text(object, "/apiVersion") == self.api_version();
         let written = stored.unwrap_or(self);
@@ -287,7 +287,7 @@ impl Kind {
         }
     }
 
-    /// Fills in what is declared for absent fields, then what depends on others.
+    /// Applies schema defaults, then the defaults that depend on other fields.
     pub fn default(&self, object: &mut Value) {
         match self.hooks.custom {
             Some(custom) => _ = prune::default(object, &custom.schema),
@@ -296,7 +296,7 @@ impl Kind {
         (self.hooks.default)(object);
     }
 
-    /// Checks an object by itself, and a custom one beside what it was. Common metadata is checked elsewhere.
+    /// Validates an object. `old` is the stored object on update. Common metadata is validated elsewhere.
     pub fn validate(&self, object: &Value, old: Option<&Value>, errors: &mut Errors) {
         if let Some(custom) = self.hooks.custom {
             values::check(object, old, &custom.schema, None, &values::budget(), errors);
@@ -308,7 +308,7 @@ impl Kind {
         }
     }
 
-    /// The cells of its Table.
+    /// Returns the cells of the object's Table row.
     #[must_use]
     pub fn cells(&self, object: &Value, now: jiff::Timestamp) -> Vec<Value> {
         let Some(custom) = self.hooks.custom else {

@@ -1,7 +1,6 @@
-//! Defaults that the type facts carry, set where a field is absent from an object that is there; and amounts of resources, which are kept in
-//! thousandths.
+//! Applies the defaults declared in the built-in schemas, and rounds resource quantities to milli-units.
 //!
-//! Main function: [`apply`]. Leaves out: defaults that depend on other fields (each kind's `default` hook).
+//! Defaults that depend on other fields are in each kind's `default` hook.
 
 use serde_json::Value;
 
@@ -11,7 +10,7 @@ use crate::{
     schema::{Kind, Node},
 };
 
-/// Sets declared defaults throughout an object. Doing it again changes nothing. Depth is bounded by the parser.
+/// Applies declared defaults throughout an object. Idempotent. The parser bounds the recursion depth.
 pub fn apply(object: &mut Value, ty: &'static Type) {
     fill(object, Node::root(ty));
 }
@@ -33,10 +32,10 @@ fn fill(value: &mut Value, node: Node) {
     }
 }
 
-/// What only amounts finer than a thousandth have in their text; most have none of it, and are not parsed.
+/// A quantity finer than a milli-unit contains one of these characters. Most contain none and need no parsing.
 const FINE: &[char] = &['u', 'n', '.', 'e', 'E'];
 
-/// An amount in thousandths. What is no quantity is for validation to refuse.
+/// Rounds a quantity to milli-units. An invalid quantity is left for validation to reject.
 fn round(amount: &mut Value) {
     let Some(text) = amount.as_str().filter(|text| text.contains(FINE)) else { return };
     if let Ok(quantity) = text.parse::<Quantity>() {
@@ -54,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fills_in_declared_defaults_only_where_nothing_is() {
+    fn defaults_only_absent_fields() {
         let pod = crate::facts::of_kind("", "v1", "Pod").expect("built in");
         let mut object = json!({"spec": {"containers": [{"ports": [{"containerPort": 1}, {"containerPort": 2, "protocol": "UDP"}]}]}});
         apply(&mut object, pod);
@@ -66,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn amounts_of_resources_are_kept_in_thousandths() {
+    fn rounds_quantities_to_milli() {
         let check = |written: &str, kept: &str| {
             let mut object = json!({ "spec": { "overhead": { "cpu": written } } });
             apply(&mut object, crate::facts::of_kind("", "v1", "Pod").expect("built in"));

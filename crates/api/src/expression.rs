@@ -1,4 +1,4 @@
-//! Expressions in CEL as objects have them: whether they can be read, and come to what is wanted. Main functions: [`check`], [`of_policy`].
+//! Validation of CEL expressions in API objects: syntax and result type.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,23 +14,23 @@ use crate::kinds::read::text;
 /// The error for a device selector whose estimated cost is too high.
 pub(crate) const TOO_COMPLEX: &str = "too complex, exceeds cost limit";
 
-/// What an expression is to come to.
+/// The result type that an expression must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wanted {
-    /// `true` or `false`.
+    /// A boolean.
     Bool,
-    /// A text.
+    /// A string.
     Text,
-    /// The same, or `null`.
+    /// A string or `null`.
     TextOrNull,
-    /// Anything.
+    /// Any type.
     Any,
 }
 
-/// Reads an expression, and finds out what it comes to.
+/// Parses and type-checks an expression.
 ///
 /// # Errors
-/// Why it cannot be.
+/// Fails if it does not compile or has the wrong result type.
 pub(crate) fn check<'a>(text: &str, variables: &[(&str, Type<'a>)], wanted: Wanted) -> Result<Found<'a>, String> {
     let found = Rule::read(text).and_then(|rule| rule.check(text, variables));
     let found = found.map_err(|why| format!("compilation failed: {why}"))?;
@@ -91,7 +91,7 @@ pub(crate) fn conditions(all: &[Value], known: &[(&str, Type<'_>)], path: &Path<
     }
 }
 
-/// What expressions of admission see; the types of objects are known only once a policy meets them.
+/// Returns the variables of admission expressions. They are untyped, because object types are known only at evaluation.
 pub(crate) fn of_admission<'a>() -> Vec<(&'static str, Type<'a>)> {
     ["object", "oldObject", "request", "namespaceObject", "authorizer"].map(|name| (name, Type::Any)).to_vec()
 }

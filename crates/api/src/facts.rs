@@ -1,13 +1,15 @@
-//! Facts about the built-in types: fields, JSON shapes, protobuf numbers, list types, merge keys, defaults.
+//! Schemas of the built-in types: fields, JSON shapes, protobuf numbers, list types, merge keys and defaults.
 //!
-//! One table drives strict validation, defaulting, strategic merge, apply, OpenAPI and protobuf alike. `facts.txt` is
-//! written by `cargo xtask codegen` and parsed on first use (2,700 lines, about 1 ms, some 400 KiB held for good).
-//! Main types: [`Type`], [`Field`]. The markers' meaning:
-//! [API conventions](https://github.com/kubernetes/community/blob/master/contributors/devel/sig-architecture/api-conventions.md),
+//! One table drives strict validation, defaulting, strategic merge, apply, OpenAPI and protobuf. `cargo xtask codegen`
+//! generates `facts.txt`, which is parsed on first use (2,700 lines, about 1 ms, about 400 KiB that is never freed).
+//! For the markers, see
+//! [API
+//! conventions](https://github.com/kubernetes/community/blob/master/contributors/devel/sig-architecture/api-conventions.md)
+//! and
 //! [merge strategy](https://kubernetes.io/docs/reference/using-api/server-side-apply/#merge-strategy).
 //!
-//! Leaves out: descriptions (`api-types` has them), list kinds (`metadata` 1, `items` 2), and types of unstable versions. Those of
-//! custom kinds are made by [`crate::custom`].
+//! The table omits descriptions (see `api-openapi`), list kinds (always `metadata` = 1, `items` = 2) and unstable API
+//! versions. [`crate::custom`] builds the types of custom kinds.
 
 use serde_json::Value;
 use std::{fmt, sync::OnceLock};
@@ -23,13 +25,13 @@ const TEXT: &str = include_str!("facts.txt");
 pub struct Type {
     /// Full name, as in OpenAPI: `io.k8s.api.core.v1.Pod`.
     pub name: &'static str,
-    /// Group, version and kind, of a type that has them.
+    /// Group, version and kind, if this is a top-level type.
     pub kind: Option<(&'static str, &'static str, &'static str)>,
-    /// Changed and owned only as a whole by server-side apply.
+    /// Whether server-side apply replaces and owns the value as a whole.
     pub atomic: bool,
     /// Sorted by name.
     pub fields: Box<[Field]>,
-    /// Places in `fields` of those that protobuf has, in the order of its numbers, embedded messages together.
+    /// Indexes into `fields` of the protobuf fields, in wire order. Fields of one embedded message are adjacent.
     numbered: Box<[u16]>,
 }
 
@@ -38,55 +40,57 @@ pub struct Type {
 pub struct Field {
     /// JSON name.
     pub name: &'static str,
-    /// What JSON it holds.
+    /// The JSON type of the value.
     pub shape: Shape,
-    /// Whether it has to be there.
+    /// Whether the field is required.
     pub required: bool,
-    /// Protobuf field number. None for `apiVersion` and `kind`, which protobuf carries outside of the message, and for what is
-    /// newer than our source of numbers.
+    /// The protobuf field number. `None` for `apiVersion` and `kind`, which are in the envelope, and for fields newer
+    /// than our protobuf definitions.
     pub number: Option<u32>,
-    /// Numbers of the embedded messages around it, from the outside in: JSON flattens what protobuf nests. Mostly empty.
+    /// Field numbers of the enclosing embedded messages, outermost first. JSON inlines what protobuf nests. Usually
+    /// empty.
     pub via: Box<[u32]>,
-    /// Protobuf puts each list of this field into a message of its own, as its field 1 (`extra`, `verbs`).
+    /// Whether protobuf wraps each list of this field in a message, as field 1 (`extra`, `verbs`).
     pub wrapped: bool,
     /// How server-side apply merges the list.
     pub list: ListKind,
-    /// How strategic merge patch treats it.
+    /// How strategic merge patch treats the field.
     pub patch: Patch,
-    /// Changed and owned only as a whole by server-side apply: by its own mark or by that of the type it holds.
+    /// Whether the field or its type is marked atomic for server-side apply.
     pub atomic: bool,
-    /// Value when absent, as JSON text.
+    /// The default value, as JSON text.
     pub default: Option<&'static str>,
-    /// An object that is always there, if only as `{}`: upstream's types hold it itself, not a pointer to it.
+    /// Whether upstream holds this struct by value rather than by pointer, so that it is always present, at least as
+    /// `{}`.
     pub by_value: bool,
 }
 
-/// The JSON that a field or an element holds.
+/// The JSON type of a field or element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
     /// A string.
     String,
-    /// An integer of 32 bits.
+    /// A 32-bit integer.
     Int32,
-    /// An integer of 64 bits.
+    /// A 64-bit integer.
     Int64,
     /// `true` or `false`.
     Bool,
-    /// A number.
+    /// A floating-point number.
     Double,
-    /// Base64 in a string.
+    /// A base64 string.
     Bytes,
-    /// RFC 3339 in a string, whole seconds.
+    /// An RFC 3339 timestamp with second precision.
     Time,
-    /// RFC 3339 in a string, microseconds.
+    /// An RFC 3339 timestamp with microsecond precision.
     MicroTime,
     /// A [quantity](https://kubernetes.io/docs/reference/kubernetes-api/common-definitions/quantity/): a string or a number.
     Quantity,
-    /// An integer of 32 bits, or a string.
+    /// A 32-bit integer or a string.
     IntOrString,
-    /// An object of any content.
+    /// An object with arbitrary content.
     Any,
-    /// A whole object of another kind, opaque here.
+    /// An opaque embedded resource.
     RawExtension,
     /// A set of fields, `metadata.managedFields[].fieldsV1`.
     FieldsV1,
@@ -100,52 +104,53 @@ pub enum Shape {
     SchemaOrStrings,
     /// An object of another type.
     Ref(TypeId),
-    /// A list of these.
+    /// A list of elements of this shape.
     List(&'static Shape),
-    /// An object with free keys and values of this shape.
+    /// A map with arbitrary keys and values of this shape.
     Map(&'static Shape),
 }
 
-/// Names a type.
+/// A reference to a [`Type`].
 #[derive(Clone, Copy)]
 pub struct TypeId(Place);
 
-/// Where a type is.
+/// Where a type is stored.
 #[derive(Clone, Copy)]
 enum Place {
-    /// In the table.
+    /// An index into the built-in table.
     Built(u16),
-    /// With the definition of a custom kind.
+    /// A type compiled from a CRD.
     Own(&'static Type),
 }
 
 /// How server-side apply merges a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ListKind {
-    /// No list, or a list without a mark: as atomic.
+    /// Not a list, or a list without a marker, which is treated as atomic.
     #[default]
     Unmarked,
     /// Replaced as a whole.
     Atomic,
-    /// Scalars that occur once.
+    /// A set of unique scalars.
     Set,
-    /// Objects told apart by these fields.
+    /// Objects identified by these key fields.
     Map(Box<[&'static str]>),
 }
 
 /// How strategic merge patch treats a field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Patch {
-    /// As OpenAPI writes it: `merge`, `replace`, `retainKeys`, `merge,retainKeys`. None: maps merge, lists are replaced.
+    /// The OpenAPI patch strategy: `merge`, `replace`, `retainKeys` or `merge,retainKeys`. With `None`, maps are merged
+    /// and lists are replaced.
     pub strategy: Option<&'static str>,
-    /// The field that tells elements of a merged list apart. None in a merged list of scalars.
+    /// The field that identifies elements of a merged list. `None` for a merged list of scalars.
     pub merge_key: Option<&'static str>,
 }
 
 struct Table {
     /// Sorted by name.
     types: Vec<Type>,
-    /// Types with a kind, sorted by it.
+    /// The top-level types, sorted by group, version and kind.
     kinds: Vec<((&'static str, &'static str, &'static str), TypeId)>,
 }
 
@@ -154,20 +159,20 @@ fn table() -> &'static Table {
     TABLE.get_or_init(|| parse::table(TEXT))
 }
 
-/// The type of this full name.
+/// Looks up a type by its full name.
 #[must_use]
 pub fn ty(name: &str) -> Option<&'static Type> {
     let types = &table().types;
     types.binary_search_by(|one| one.name.cmp(name)).ok().map(|index| &types[index])
 }
 
-/// The version whose types describe another that upstream's types have no longer.
+/// Returns the version whose types describe `version`. They differ only for a version that upstream has removed.
 #[must_use]
 pub fn described_by<'a>(group: &str, version: &'a str) -> &'a str {
     if (group, version) == ("autoscaling", "v2beta2") { "v2" } else { version }
 }
 
-/// The type of a kind. The core group is empty.
+/// Looks up the type of a kind. The core group is the empty string.
 #[must_use]
 pub fn of_kind(group: &str, version: &str, kind: &str) -> Option<&'static Type> {
     let (kinds, version) = (&table().kinds, described_by(group, version));
@@ -175,33 +180,33 @@ pub fn of_kind(group: &str, version: &str, kind: &str) -> Option<&'static Type> 
     Some(kinds[found].1.get())
 }
 
-/// All types, sorted by name.
+/// Returns all types, sorted by name.
 #[must_use]
 pub fn types() -> &'static [Type] {
     &table().types
 }
 
 impl Type {
-    /// A type that a definition brings; it lives as long as the process.
+    /// Creates a type for a CRD. It is never freed.
     pub(crate) fn own(name: &'static str, mut fields: Vec<Field>) -> &'static Self {
         fields.sort_unstable_by_key(|field| field.name);
         Box::leak(Box::new(Self { name, kind: None, atomic: false, fields: fields.into(), numbered: Box::default() }))
     }
 
-    /// The field of this JSON name.
+    /// Looks up a field by its JSON name.
     #[must_use]
     pub fn field(&self, json: &str) -> Option<&Field> {
         self.fields.binary_search_by(|field| field.name.cmp(json)).ok().map(|index| &self.fields[index])
     }
 
-    /// The fields that protobuf has, in the order in which it writes them.
+    /// Returns the protobuf fields in the order in which they are encoded.
     pub fn in_wire_order(&self) -> impl Iterator<Item = &Field> {
         self.numbered.iter().map(|place| &self.fields[usize::from(*place)])
     }
 }
 
 impl Field {
-    /// A field that a definition brings.
+    /// Creates a field for a CRD.
     pub(crate) fn own(name: &'static str, shape: Shape, list: ListKind, atomic: bool) -> Self {
         Self {
             name,
@@ -218,21 +223,21 @@ impl Field {
         }
     }
 
-    /// The value when absent.
+    /// Returns the declared default value.
     #[must_use]
     pub fn default_value(&self) -> Option<Value> {
         self.default.map(|text| serde_json::from_str(text).expect("codegen writes only JSON as default"))
     }
 
-    /// What is written where nobody gave it: its default, or an object that is always there.
+    /// Returns the value to fill in when the field is absent: its default, or `{}` for a struct held by value.
     #[must_use]
     pub fn value_when_absent(&self) -> Option<Value> {
-        // Zeros that Go leaves out again, since these fields are no pointers.
+        // These defaults are zero values of non-pointer fields, which Go omits when encoding.
         let default = self.default_value().filter(|_| !["minReadySeconds", "name"].contains(&self.name));
         default.or_else(|| self.by_value.then(|| Value::Object(serde_json::Map::new())))
     }
 
-    /// Whether protobuf would lose it, because our source of numbers is older than the field.
+    /// Returns whether the field is newer than our protobuf definitions, so that protobuf encoding would drop it.
     #[must_use]
     pub fn is_newer_than_protobuf(&self) -> bool {
         self.number.is_none() && !matches!(self.name, "apiVersion" | "kind")
@@ -240,12 +245,12 @@ impl Field {
 }
 
 impl Shape {
-    /// An object of a type that a definition brings.
+    /// Creates a reference to a CRD type.
     pub(crate) fn own(ty: &'static Type) -> Self {
         Self::Ref(TypeId(Place::Own(ty)))
     }
 
-    /// The object type it holds itself; not that of its elements.
+    /// Returns the referenced type if this shape is an object. Does not look inside lists or maps.
     #[must_use]
     pub fn object(self) -> Option<&'static Type> {
         match self {
@@ -254,7 +259,7 @@ impl Shape {
         }
     }
 
-    /// What a list or map holds.
+    /// Returns the element shape of a list or map.
     #[must_use]
     pub fn element(self) -> Option<Self> {
         match self {
@@ -263,7 +268,7 @@ impl Shape {
         }
     }
 
-    /// The object type at the end of lists and maps.
+    /// Returns the object type inside any nesting of lists and maps.
     #[must_use]
     pub fn innermost(self) -> Option<&'static Type> {
         self.element().map_or_else(|| self.object(), Self::innermost)
@@ -271,7 +276,7 @@ impl Shape {
 }
 
 impl TypeId {
-    /// The type.
+    /// Resolves the reference.
     #[must_use]
     pub fn get(self) -> &'static Type {
         match self.0 {

@@ -1,8 +1,8 @@
-//! Field errors: what is wrong with which field, in the words that Kubernetes clients know.
+//! Field validation errors, formatted as upstream formats them.
 //!
-//! Main type: [`Errors`]. Spec: the `field` part of the
-//! [API conventions](https://github.com/kubernetes/community/blob/master/contributors/devel/sig-architecture/api-conventions.md#response-status-kind).
-//! Leaves out: the Status around them ([`crate::status`]); where the rules come from.
+//! [`crate::status`] wraps them in a Status. See `field` in the
+//! [API
+//! conventions](https://github.com/kubernetes/community/blob/master/contributors/devel/sig-architecture/api-conventions.md#response-status-kind).
 
 use std::{collections::HashSet, fmt};
 
@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::gotext;
 
-/// Errors that are kept of one object.
+/// Maximum number of errors recorded for one object.
 const ERRORS_MAX: usize = 1_000;
 
 /// Approximate bytes after which no more errors are kept. Each error may quote a large part of the object.
@@ -21,18 +21,19 @@ const ERROR_BYTES_MAX: usize = 1 << 20;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Cause {
-    /// For machines, such as `FieldValueInvalid`.
+    /// A machine-readable reason, such as `FieldValueInvalid`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// For people.
+    /// A human-readable message.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// Where in the object.
+    /// The path of the field.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub field: String,
 }
 
-/// Where a value is: `spec.containers[0].name`. A chain of borrowed steps, so that checks that pass cost nothing.
+/// A field path such as `spec.containers[0].name`. It is a chain of borrowed steps, so checks that pass do not
+/// allocate.
 #[derive(Clone, Copy, Debug)]
 pub struct Path<'a> {
     parent: Option<&'a Path<'a>>,
@@ -46,45 +47,45 @@ enum Step<'a> {
     Key(&'a str),
 }
 
-/// What is wrong with a value.
+/// The type of a field error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// It refers to something that is not there.
+    /// The value refers to something that does not exist.
     NotFound,
-    /// It is missing.
+    /// The value is missing.
     Required,
-    /// It must be unique.
+    /// The value must be unique.
     Duplicate,
-    /// It is malformed or out of bounds.
+    /// The value is malformed or out of bounds.
     Invalid,
-    /// It is none of the values allowed.
+    /// The value is not one of the allowed values.
     NotSupported,
-    /// It may not be given here or now.
+    /// The value is not allowed in this context.
     Forbidden,
-    /// It has too many bytes.
+    /// The value has too many bytes.
     TooLong,
-    /// It has too few characters.
+    /// The value has too few characters.
     TooShort,
-    /// It has too many items.
+    /// The list has too many items.
     TooMany,
-    /// It has too few items.
+    /// The list has too few items.
     TooFew,
-    /// It has the wrong JSON type.
+    /// The value has the wrong JSON type.
     TypeInvalid,
-    /// The server failed, not the user.
+    /// A server error, not caused by the input.
     Internal,
 }
 
 /// One field error.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Error {
-    /// What is wrong.
+    /// The type of error.
     pub kind: Kind,
-    /// Where, as [`Path`] prints it.
+    /// The field path, as formatted by [`Path`].
     pub field: String,
-    /// The offending value; `None` where the message does not show it.
+    /// The offending value, or `None` if the message does not show it.
     pub value: Option<Value>,
-    /// What would be right.
+    /// An explanation of what is expected.
     pub detail: String,
 }
 
@@ -93,25 +94,25 @@ pub struct Error {
 pub struct Errors(pub Vec<Error>, usize);
 
 impl<'a> Path<'a> {
-    /// The path of a top-level field.
+    /// Creates the path of a top-level field.
     #[must_use]
     pub const fn new(name: &'a str) -> Self {
         Self { parent: None, step: Step::Name(name) }
     }
 
-    /// A field of this object.
+    /// Returns the path of a field of this object.
     #[must_use]
     pub const fn child<'b>(&'b self, name: &'b str) -> Path<'b> {
         Path { parent: Some(self), step: Step::Name(name) }
     }
 
-    /// An item of this list.
+    /// Returns the path of an item of this list.
     #[must_use]
     pub const fn index<'b>(&'b self, index: usize) -> Path<'b> {
         Path { parent: Some(self), step: Step::Index(index) }
     }
 
-    /// An entry of this map.
+    /// Returns the path of an entry of this map.
     #[must_use]
     pub const fn key<'b>(&'b self, key: &'b str) -> Path<'b> {
         Path { parent: Some(self), step: Step::Key(key) }
@@ -124,7 +125,7 @@ impl fmt::Display for Path<'_> {
             parent.fmt(f)?;
         }
         match self.step {
-            // The object itself, where a whole object is at fault; this is how upstream spells it.
+            // Upstream's spelling for an error about the whole object.
             Step::Name("") => f.write_str("[]"),
             Step::Name(name) if self.parent.is_some() => write!(f, ".{name}"),
             Step::Name(name) => f.write_str(name),
@@ -135,7 +136,7 @@ impl fmt::Display for Path<'_> {
 }
 
 impl Kind {
-    /// The `reason` of a Status cause.
+    /// Returns the `reason` of the Status cause.
     #[must_use]
     pub const fn reason(self) -> &'static str {
         match self {
@@ -176,7 +177,7 @@ impl Kind {
 }
 
 impl Error {
-    /// The message without the field's name.
+    /// Returns the message without the field path.
     #[must_use]
     pub fn body(&self) -> String {
         let mut body = self.kind.words().to_owned();
@@ -194,7 +195,7 @@ impl Error {
         body
     }
 
-    /// As an entry of `details.causes`.
+    /// Converts the error to an entry of `details.causes`.
     #[must_use]
     pub fn cause(&self) -> Cause {
         Cause { reason: self.kind.reason().to_owned(), message: self.body(), field: self.field.clone() }
@@ -208,13 +209,13 @@ impl fmt::Display for Error {
 }
 
 impl Errors {
-    /// No errors.
+    /// Creates an empty list.
     #[must_use]
     pub const fn new() -> Self {
         Self(Vec::new(), 0)
     }
 
-    /// Whether all is well.
+    /// Returns whether there are no errors.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -236,73 +237,73 @@ impl Errors {
         self.0.push(Error { kind, field, value, detail });
     }
 
-    /// The value is missing.
+    /// Reports a missing value.
     pub fn required(&mut self, path: &Path<'_>, detail: impl Into<String>) {
         self.push(Kind::Required, path, None, detail);
     }
 
-    /// The value is malformed.
+    /// Reports a malformed value.
     pub fn invalid(&mut self, path: &Path<'_>, value: impl Into<Value>, detail: impl Into<String>) {
         if !self.is_full() {
             self.push(Kind::Invalid, path, Some(value.into()), detail);
         }
     }
 
-    /// The value has the wrong JSON type.
+    /// Reports a value of the wrong JSON type.
     pub fn type_invalid(&mut self, path: &Path<'_>, value: impl Into<Value>, detail: impl Into<String>) {
         self.push(Kind::TypeInvalid, path, Some(value.into()), detail);
     }
 
-    /// The value is none of those allowed.
+    /// Reports a value that is not one of `allowed`.
     pub fn not_supported(&mut self, path: &Path<'_>, value: impl Into<Value>, allowed: &[&str]) {
         let quoted: Vec<String> = allowed.iter().map(|word| gotext::quote(word)).collect();
         let detail = if quoted.is_empty() { String::new() } else { format!("supported values: {}", quoted.join(", ")) };
         self.push(Kind::NotSupported, path, Some(value.into()), detail);
     }
 
-    /// The value must be unique and is not.
+    /// Reports a duplicate value.
     pub fn duplicate(&mut self, path: &Path<'_>, value: impl Into<Value>) {
         self.push(Kind::Duplicate, path, Some(value.into()), "");
     }
 
-    /// The value refers to something that is not there.
+    /// Reports a reference to something that does not exist.
     pub fn not_found(&mut self, path: &Path<'_>, value: impl Into<Value>) {
         self.push(Kind::NotFound, path, Some(value.into()), "");
     }
 
-    /// The value may not be given here or now.
+    /// Reports a value that is not allowed in this context.
     pub fn forbidden(&mut self, path: &Path<'_>, detail: impl Into<String>) {
         self.push(Kind::Forbidden, path, None, detail);
     }
 
-    /// The value has more than `max` bytes.
+    /// Reports a value with more than `max` bytes.
     pub fn too_long(&mut self, path: &Path<'_>, max: usize) {
         self.push(Kind::TooLong, path, None, format!("may not be more than {max} {}", plural(max, "byte")));
     }
 
-    /// The value has fewer than `min` characters.
+    /// Reports a value with fewer than `min` characters.
     pub fn too_short(&mut self, path: &Path<'_>, min: usize) {
         self.push(Kind::TooShort, path, None, format!("must be at least {min} {}", plural(min, "character")));
     }
 
-    /// The list has more than `max` items.
+    /// Reports a list with more than `max` items.
     pub fn too_many(&mut self, path: &Path<'_>, actual: usize, max: usize) {
         let detail = format!("must have at most {max} {}", plural(max, "item"));
         self.push(Kind::TooMany, path, Some(actual.into()), detail);
     }
 
-    /// The list has fewer than `min` items.
+    /// Reports a list with fewer than `min` items.
     pub fn too_few(&mut self, path: &Path<'_>, actual: usize, min: usize) {
         let detail = format!("must have at least {min} {}", plural(min, "item"));
         self.push(Kind::TooFew, path, Some(actual.into()), detail);
     }
 
-    /// The server could not check the value.
+    /// Reports that the server could not check the value.
     pub fn internal(&mut self, path: &Path<'_>, detail: impl Into<String>) {
         self.push(Kind::Internal, path, None, detail);
     }
 
-    /// As `details.causes`; repeated errors stay, as upstream has it.
+    /// Converts the errors to `details.causes`. Duplicates are kept, as upstream does.
     #[must_use]
     pub fn causes(&self) -> Vec<Cause> {
         self.0.iter().map(Error::cause).collect()
@@ -310,7 +311,7 @@ impl Errors {
 }
 
 impl fmt::Display for Errors {
-    /// One error as it is; several between brackets, each once.
+    /// Formats a single error as is, and several errors in brackets without duplicates.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut seen = HashSet::new();
         let messages: Vec<String> =
@@ -340,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn words_errors_as_kubernetes_does() {
+    fn formats_errors_as_upstream_does() {
         check(|e, p| e.required(p, ""), "Required value");
         check(|e, p| e.required(p, "say it"), "Required value: say it");
         check(|e, p| e.invalid(p, "a\"b", "no"), r#"Invalid value: "a\"b": no"#);
@@ -361,14 +362,14 @@ mod tests {
     }
 
     #[test]
-    fn the_object_itself_is_empty_brackets() {
+    fn root_path_is_empty_brackets() {
         let mut errors = Errors::new();
         errors.too_long(&Path::new(""), 1024);
         assert_eq!(errors.to_string(), "[]: Too long: may not be more than 1024 bytes");
     }
 
     #[test]
-    fn several_errors_stand_in_brackets_each_once() {
+    fn brackets_and_deduplicates_several_errors() {
         let mut errors = Errors::new();
         let (a, b) = (Path::new("a"), Path::new("b"));
         errors.required(&a, "");

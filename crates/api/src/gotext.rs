@@ -1,11 +1,10 @@
-//! Text as Go prints it: quoted strings (`%q`) and compact JSON, which messages of the API contract are made of.
-//! Leaves out: every other verb of Go's `fmt`.
+//! Go-compatible formatting (`%q`, `%+v` and compact JSON), for messages that must match upstream's.
 
 use std::fmt::Write as _;
 
 use serde_json::Value;
 
-/// A string between quotes with Go's escapes.
+/// Quotes a string as Go's `%q` does.
 #[must_use]
 pub fn quote(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
@@ -29,7 +28,7 @@ pub fn quote(text: &str) -> String {
     out
 }
 
-/// Compact JSON with keys sorted and `<`, `>`, `&` escaped.
+/// Formats compact JSON with sorted keys, escaping `<`, `>` and `&`.
 #[must_use]
 pub fn json(value: &Value) -> String {
     let plain = value.to_string();
@@ -46,7 +45,7 @@ pub fn json(value: &Value) -> String {
     out
 }
 
-/// As `%+v` prints what was read of JSON: `map[a:b c:[1 2]]`.
+/// Formats decoded JSON as Go's `%+v` does: `map[a:b c:[1 2]]`.
 #[must_use]
 pub fn plain(value: &Value) -> String {
     match value {
@@ -61,7 +60,8 @@ pub fn plain(value: &Value) -> String {
     }
 }
 
-/// Whether Go prints the character as it is: no control, no space but U+0020, nothing unassigned that we know of.
+/// Returns whether Go prints the character unescaped. Excludes control characters, whitespace other than U+0020, and
+/// known format and private-use characters.
 #[must_use]
 pub fn is_print(c: char) -> bool {
     let format = matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}');

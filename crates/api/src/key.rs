@@ -1,32 +1,33 @@
-//! Storage keys: where an object lies in the store. **Fixed early**: part of every log and snapshot.
+//! Storage keys of API objects. **The format must not change**: it is part of every Raft log and snapshot.
 //!
-//! `<group or "core">/<plural>/<namespace or "">/<name>`. Names cannot contain `/`, so a resource, and a namespace
-//! within it, is one range of keys; a cluster-wide object has an empty namespace segment.
-//! Leaves out: claims, counters and flags of the store, whose first segment is no group.
+//! A key is `<group or "core">/<plural>/<namespace or "">/<name>`. Names cannot contain `/`, so each resource, and each
+//! namespace within it, is a contiguous key range. Cluster-scoped objects have an empty namespace segment.
+//!
+//! The store's claims, counters and flags use other keys, whose first segment is not a group.
 
-/// First segment of the core group's keys; not a legal group name upstream ever uses.
+/// The first key segment for the core group. Upstream has no group of this name.
 const CORE: &str = "core";
 
-/// Prefix of all objects of a resource, ending in `/`.
+/// Returns the key prefix of a resource's objects, ending in `/`.
 #[must_use]
 pub fn resource(group: &str, plural: &str) -> String {
     let group = if group.is_empty() { CORE } else { group };
     format!("{group}/{plural}/")
 }
 
-/// Prefix of a resource's objects in one namespace, ending in `/`.
+/// Returns the key prefix of a resource's objects in one namespace, ending in `/`.
 #[must_use]
 pub fn namespace(group: &str, plural: &str, namespace: &str) -> String {
     resource(group, plural) + namespace + "/"
 }
 
-/// Key of one object; `namespace` is empty for a cluster-wide one.
+/// Returns the key of an object. `namespace` is empty for a cluster-scoped object.
 #[must_use]
 pub fn object(group: &str, plural: &str, namespace: &str, name: &str) -> String {
     self::namespace(group, plural, namespace) + name
 }
 
-/// Parts of a [`object`] key; the group of the core is empty.
+/// The parts of an [`object`] key. The core group is the empty string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Parts<'a> {
     /// API group.
@@ -39,7 +40,7 @@ pub struct Parts<'a> {
     pub name: &'a str,
 }
 
-/// Takes a key apart; `None` if it is no object's.
+/// Splits a key into its parts. Returns `None` if it is not an object key.
 #[must_use]
 pub fn parse(key: &str) -> Option<Parts<'_>> {
     let mut segments = key.splitn(4, '/');
@@ -54,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_comes_apart_as_it_was_made() {
+    fn key_round_trips() {
         let cases = [
             ("", "pods", "default", "a", "core/pods/default/a"),
             ("apps", "deployments", "", "b", "apps/deployments//b"),
@@ -68,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn other_keys_are_nobodys() {
+    fn rejects_non_object_keys() {
         for key in ["", "core", "core/pods", "core/pods/ns", "core/pods/ns/", "/pods/ns/a", "a//b/c", "a/b/c/d/e"] {
             assert_eq!(parse(key), None, "{key}");
         }

@@ -1,12 +1,12 @@
-//! The kinds table: every resource the API serves, one row each. Routes, discovery, storage keys, Tables and the
-//! write pipeline are driven by these rows; nothing else knows a kind by name.
+//! The registry of built-in resources, with one [`Kind`] per served resource version. It drives routing, discovery,
+//! storage keys, Tables and the write pipeline.
 //!
-//! Main type: [`Kind`]. Spec: <https://kubernetes.io/docs/reference/using-api/api-concepts/> and the
-//! [API conventions](https://github.com/kubernetes/community/blob/master/contributors/devel/sig-architecture/api-conventions.md).
-//! Leaves out: metadata common to all kinds ([`crate::meta`]), field types ([`crate::facts`]), kinds that definitions add
-//! ([`crate::custom`]).
+//! To add a kind, add a file under `kinds/` and a line to [`KINDS`]. Common metadata is in [`crate::meta`], field
+//! schemas are in [`crate::type_info`], and custom kinds are in [`crate::custom`].
 //!
-//! A new kind is one file under `kinds/` and one line in [`KINDS`].
+//! See <https://kubernetes.io/docs/reference/using-api/api-concepts/> and the
+//! [API
+//! conventions](https://github.com/kubernetes/community/blob/master/contributors/devel/sig-architecture/api-conventions.md).
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -85,54 +85,54 @@ pub struct Kind {
     pub version: &'static str,
     /// Kind, as in an object's `kind`.
     pub kind: &'static str,
-    /// Kind of a list of them.
+    /// The kind of its list type.
     pub list_kind: &'static str,
     /// Resource name in paths and RBAC rules.
     pub plural: &'static str,
-    /// Resource name for one.
+    /// The singular resource name.
     pub singular: &'static str,
-    /// Names kubectl also accepts.
+    /// Short names that kubectl accepts.
     pub short_names: &'static [&'static str],
-    /// Sets of resources it belongs to (`all`).
+    /// Categories that include the resource, such as `all`.
     pub categories: &'static [&'static str],
-    /// Whether objects live in a namespace.
+    /// Whether the resource is namespaced.
     pub namespaced: bool,
-    /// Verbs served, sorted, as discovery tells them.
+    /// The supported verbs, sorted as in discovery.
     pub verbs: &'static [&'static str],
-    /// Parts with a path of their own.
+    /// The subresources.
     pub subresources: &'static [Subresource],
-    /// Key into the type facts, such as `io.k8s.api.core.v1.ConfigMap`.
+    /// The OpenAPI type name, such as `io.k8s.api.core.v1.ConfigMap`.
     pub type_name: &'static str,
-    /// Where and how it is stored; `None` for a question that is answered and forgotten.
+    /// How objects are stored. `None` for virtual resources such as reviews.
     pub storage: Option<Storage>,
-    /// What `metadata.name` may be.
+    /// The validation rule for `metadata.name`.
     pub name_rule: NameRule,
-    /// Fields a field selector may name, beside `metadata.name` and `metadata.namespace`.
+    /// Fields that field selectors support, besides `metadata.name` and `metadata.namespace`.
     pub fields: &'static [SelectableField],
-    /// Lookups kept by the store for it.
+    /// Secondary indexes that the store maintains.
     pub indexes: &'static [Index],
     /// Columns of its Table.
     pub columns: &'static [Column],
-    /// What is peculiar to it on the way in.
+    /// Kind-specific defaulting, preparation and validation.
     pub hooks: Hooks,
 }
 
-/// A part of an object with a path of its own, such as `status`.
+/// A subresource, such as `status`.
 #[derive(Debug)]
 pub struct Subresource {
     /// Last segment of its path.
     pub name: &'static str,
-    /// Group of the body's kind, where it is another than the resource's; empty: the resource's own.
+    /// The group of the body's kind. Empty if it is the parent resource's group.
     pub group: &'static str,
-    /// Version of the body's kind; empty: the resource's own.
+    /// The version of the body's kind. Empty if it is the parent resource's version.
     pub version: &'static str,
     /// Kind of the body.
     pub kind: &'static str,
-    /// Key into the type facts of the body's kind.
+    /// The OpenAPI type name of the body's kind.
     pub type_name: &'static str,
-    /// Verbs served, sorted.
+    /// The supported verbs, sorted.
     pub verbs: &'static [&'static str],
-    /// Keeps everything but the subresource as it was: `(new, old)`. Called before validation of an update.
+    /// `(new, old)`: resets the fields that this subresource may not change. Runs before update validation.
     pub prepare_update: fn(&mut Value, &Value),
 }
 
@@ -141,22 +141,22 @@ pub struct Subresource {
 pub struct Storage {
     /// First segments of the key: `<group or "core">/<plural>`, no slash at either end.
     pub prefix: &'static str,
-    /// The version whose form is stored, where it is another.
+    /// Set if the storage version is a different version.
     pub other: Option<OtherVersion>,
 }
 
-/// How a served version that is not the stored one maps to it.
+/// Conversion between a served version and the storage version.
 #[derive(Debug)]
 pub struct OtherVersion {
-    /// The stored version.
+    /// The storage version.
     pub kind: &'static Kind,
-    /// Makes the stored form of the served one, in place, but for `apiVersion`.
+    /// Converts an object to the storage version in place, except for `apiVersion`.
     pub to_storage: fn(&mut Value),
-    /// The reverse.
+    /// Converts an object from the storage version in place, except for `apiVersion`.
     pub from_storage: fn(&mut Value),
 }
 
-/// What a name may be. Spec: <https://kubernetes.io/docs/concepts/overview/working-with-objects/names/>.
+/// A validation rule for object names. See <https://kubernetes.io/docs/concepts/overview/working-with-objects/names/>.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NameRule {
     /// RFC 1123 label, 63 bytes at most.
@@ -165,33 +165,33 @@ pub enum NameRule {
     DnsSubdomain,
     /// Anything that fits in one path segment.
     PathSegment,
-    /// Not looked at: virtual kinds.
+    /// Not validated. Used by virtual kinds.
     Any,
 }
 
-/// A field that a field selector may name.
+/// A field that field selectors support.
 #[derive(Debug)]
 pub struct SelectableField {
-    /// As the selector of this version writes it.
+    /// The field's name in selectors of this version.
     pub label: &'static str,
-    /// As the store knows it: the label of the stored version.
+    /// The field's name in the storage version.
     pub stored: &'static str,
-    /// JSON pointers into the **stored** form; the first that holds a non-empty value counts.
+    /// JSON pointers into the **stored** object. The first non-empty value is used.
     pub pointers: &'static [&'static str],
-    /// What an absent field is equal to.
+    /// The value of an absent field.
     pub default: &'static str,
 }
 
-/// A lookup kept by the store.
+/// A secondary index that the store maintains.
 #[derive(Debug)]
 pub struct Index {
     /// Name of the index.
     pub name: &'static str,
-    /// Values under which an object (stored form) is found.
+    /// Returns the index values of a stored object.
     pub values: fn(&Value) -> Vec<String>,
 }
 
-/// One column of a server-side Table. The cell is made from the **served** form.
+/// One column of a server-side Table. Cells are computed from the **served** version.
 #[derive(Clone, Copy, Debug)]
 pub struct Column {
     /// Heading.
@@ -200,50 +200,51 @@ pub struct Column {
     pub r#type: &'static str,
     /// OpenAPI format; `name` marks the identifying column.
     pub format: &'static str,
-    /// For people.
+    /// A human-readable description.
     pub description: &'static str,
-    /// 0 is always shown, above that only in wide output.
+    /// 0 is always shown; higher values only in wide output.
     pub priority: i32,
-    /// The cell of an object as seen at a time.
+    /// Computes an object's cell, given the current time.
     pub cell: fn(&Value, Timestamp) -> Value,
 }
 
-/// What is peculiar to a kind on the way in. All are pure; [`Hooks::NONE`] does nothing.
-/// Order: decode, `default`, `prepare_*`, common metadata, `validate` (and `validate_update` on updates).
+/// Kind-specific logic of the write pipeline. All hooks are pure, and [`Hooks::NONE`] does nothing.
+///
+/// The order is: decode, `default`, `prepare_*`, common metadata, `validate`, and `validate_update` on updates.
 #[derive(Debug)]
 pub struct Hooks {
-    /// Fills in defaults that type facts cannot express. Also run on objects read back, so it must be idempotent.
+    /// Applies defaults that the schema cannot express. Also runs on stored objects, so it must be idempotent.
     pub default: fn(&mut Value),
-    /// Drops or sets what a client may not say on create. The name is final.
+    /// Clears or sets the fields that a client may not set on create. The name is final by then.
     pub prepare_create: fn(&mut Value, &Ctx),
-    /// `(new, old)`: carries over what an update of the main resource may not change.
+    /// `(new, old)`: resets the fields that an update of the main resource may not change.
     pub prepare_update: fn(&mut Value, &Value),
-    /// `(new, old)`: sets what tells when an update was, of the object or a part; runs after what carries over.
+    /// `(new, old)`: sets timestamps on an update of the object or a subresource. Runs after `prepare_update`.
     pub stamp: fn(&mut Value, &Value, &Ctx),
-    /// Checks an object by itself. Common metadata is checked elsewhere.
+    /// Validates an object. Common metadata is validated elsewhere.
     pub validate: fn(&Value, &mut Errors),
-    /// `(new, old)`: checks a change; runs beside `validate`.
+    /// `(new, old)`: validates an update, in addition to `validate`.
     pub validate_update: fn(&Value, &Value, &mut Errors),
-    /// `(part, new, old)`: checks a change that came through a part, in place of `validate_update`; `None`: the same checks.
+    /// `(subresource, new, old)`: replaces `validate_update` for subresource updates, if set.
     pub validate_part: Option<fn(&str, &Value, &Value, &mut Errors)>,
-    /// What to tell the creator of an object that is fine, yet hardly meant so.
+    /// Returns warnings about an object that is valid but probably a mistake.
     pub warnings: fn(&Value) -> Vec<String>,
-    /// `(new, old)`: whether those who change an object are told as well.
+    /// `(new, old)`: whether to return the warnings on this update too.
     pub warns_again: fn(&Value, &Value) -> bool,
-    /// Seconds an object is given to end by itself, of what was asked for; `None`: the kind knows no grace, an object is
-    /// gone as soon as no finalizer holds it.
+    /// Returns the deletion grace period in seconds, given the requested one. `None` if the kind has no graceful
+    /// deletion, so that an object is removed as soon as it has no finalizers.
     pub grace: Option<fn(&Value, Option<i64>) -> i64>,
-    /// Finalizer that its deletion puts on an object, for whoever has to clean up behind it; empty: none.
+    /// A finalizer that is added on deletion, for the controller that cleans up. Empty for none.
     pub cleanup: &'static str,
-    /// A PUT makes what is not there.
+    /// Whether a PUT creates a missing object.
     pub create_on_update: bool,
-    /// A PUT may leave open which version it replaces.
+    /// Whether a PUT may omit `resourceVersion`.
     pub unconditional_update: bool,
-    /// Of a custom kind: what its definition says.
+    /// The compiled CRD version, for a custom kind.
     pub custom: Option<&'static Custom>,
 }
 
-/// What a write knows beside the object.
+/// Request context for hooks.
 #[derive(Clone, Copy, Debug)]
 pub struct Ctx {
     /// Time of the request.
@@ -251,7 +252,7 @@ pub struct Ctx {
 }
 
 impl Hooks {
-    /// Does nothing.
+    /// Hooks that do nothing.
     pub const NONE: Self = Self {
         default: |_| {},
         prepare_create: |_, _| {},
@@ -269,7 +270,7 @@ impl Hooks {
         custom: None,
     };
 
-    /// [`Self::warns_again`] of kinds whose specs are numbered.
+    /// A [`Self::warns_on_update`] hook for kinds that track a generation.
     #[must_use]
     pub fn spec_changed(new: &Value, old: &Value) -> bool {
         meta::generation(new) != meta::generation(old)
@@ -277,7 +278,7 @@ impl Hooks {
 }
 
 impl Kind {
-    /// What most stored kinds have in common; a row says what is its own.
+    /// Defaults for a stored kind, for use with struct update syntax.
     pub const STORED: Self = Self {
         group: "",
         version: "v1",
@@ -299,7 +300,7 @@ impl Kind {
         hooks: Hooks::NONE,
     };
 
-    /// Group and version as in `apiVersion`.
+    /// Returns the group and version in `apiVersion` form.
     #[must_use]
     pub fn api_version(&self) -> String {
         match self.group {
@@ -308,7 +309,7 @@ impl Kind {
         }
     }
 
-    /// Group and resource as messages name them: `configmaps`, `leases.coordination.k8s.io`.
+    /// Returns the qualified resource name used in messages, such as `configmaps` or `leases.coordination.k8s.io`.
     #[must_use]
     pub fn group_resource(&self) -> String {
         match self.group {
@@ -317,13 +318,13 @@ impl Kind {
         }
     }
 
-    /// The row whose form is stored: itself, unless it is a view of another version.
+    /// Returns the storage version of this kind, which may be itself.
     #[must_use]
     pub fn stored(&'static self) -> &'static Self {
         self.storage.as_ref().and_then(|storage| storage.other.as_ref()).map_or(self, |other| other.kind)
     }
 
-    /// Makes the stored form of a served object, in place.
+    /// Converts a served object to the storage version in place.
     pub fn to_storage(&self, object: &mut Value) {
         if let Some(other) = self.storage.as_ref().and_then(|storage| storage.other.as_ref()) {
             (other.to_storage)(object);
@@ -332,7 +333,7 @@ impl Kind {
         }
     }
 
-    /// Makes the served form of a stored object, in place.
+    /// Converts a stored object to this version in place.
     pub fn from_storage(&self, object: &mut Value) {
         let other = self.storage.as_ref().and_then(|storage| storage.other.as_ref());
         if self.hooks.custom.is_some() {
@@ -344,13 +345,13 @@ impl Kind {
         }
     }
 
-    /// The subresource of this name.
+    /// Looks up a subresource by name.
     #[must_use]
     pub fn subresource(&self, name: &str) -> Option<&'static Subresource> {
         self.subresources.iter().find(|sub| sub.name == name)
     }
 
-    /// The selectable field of this label.
+    /// Looks up a selectable field by label.
     #[must_use]
     pub fn field(&self, label: &str) -> Option<&'static SelectableField> {
         self.fields.iter().find(|field| field.label == label)
@@ -358,7 +359,7 @@ impl Kind {
 }
 
 impl SelectableField {
-    /// The field's value in a **stored** object.
+    /// Returns the field's value in a **stored** object.
     #[must_use]
     pub fn value(&self, object: &Value) -> String {
         let found = self.pointers.iter().filter_map(|pointer| read::at(object, pointer)).map(read::plain);
@@ -369,19 +370,19 @@ impl SelectableField {
 /// Verbs of a kind that is stored and can be deleted as a collection.
 pub const ALL_VERBS: &[&str] = &["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];
 
-/// Verbs of a question that is answered and forgotten.
+/// Verbs of a virtual resource such as a review.
 pub const CREATE: &[&str] = &["create"];
 
 /// Verbs of a `status` subresource.
 pub const STATUS_VERBS: &[&str] = &["get", "patch", "update"];
 
-/// Verbs of a `proxy` subresource: one for each method of HTTP.
+/// Verbs of a `proxy` subresource, one for each HTTP method.
 pub const PROXY_VERBS: &[&str] = &["create", "delete", "get", "patch", "update"];
 
-/// Name of the index that garbage collection walks: UIDs in `metadata.ownerReferences`.
+/// The name of the index of `metadata.ownerReferences` UIDs, used by garbage collection.
 pub const OWNER_INDEX: &str = "ownerUid";
 
-/// Every stored kind is found by its owners.
+/// The owner index, which every stored kind has.
 pub const OWNER_INDEXES: &[Index] = &[Index { name: OWNER_INDEX, values: read::owner_uids }];
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! What things are: Kubernetes objects as JSON values (API level 1.36), and every rule that needs no clock, no
-//! randomness and no I/O.
+//! Kubernetes objects as JSON values (API level 1.36), and all API logic that needs no clock, randomness or I/O.
 
 pub mod address;
 pub mod apply;

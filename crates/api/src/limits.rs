@@ -1,5 +1,6 @@
-//! How a LimitRange acts on a new pod: what it fills in, and what it refuses; and on a volume claim. Main functions: [`fill`],
-//! [`check`], [`check_claim`]. Spec: <https://kubernetes.io/docs/concepts/policy/limit-range/>.
+//! LimitRange enforcement: applies defaults to new pods, and checks pods and PersistentVolumeClaims.
+//!
+//! See <https://kubernetes.io/docs/concepts/policy/limit-range/>.
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -13,14 +14,14 @@ use crate::{
     quantity::Quantity,
 };
 
-/// Tells what was filled in.
+/// The annotation that records which defaults were applied.
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 
 const LISTS: [&str; 2] = ["containers", "initContainers"];
 
 type Amounts<'a> = BTreeMap<&'a str, Quantity>;
 
-/// Gives containers that say nothing what the range has for them.
+/// Applies the range's default requests and limits to containers that lack them.
 pub fn fill(range: &Value, pod: &mut Value) {
     let items = || items(range, "/spec/limits").iter().filter(|item| text(item, "/type") == "Container");
     let collect = |part: &str| -> BTreeMap<String, Value> {
@@ -47,7 +48,7 @@ pub fn fill(range: &Value, pod: &mut Value) {
     }
 }
 
-/// The names of what was filled in.
+/// Adds the missing amounts and returns their resource names.
 fn fill_in(container: &mut Value, part: &str, amounts: &BTreeMap<String, Value>) -> Vec<String> {
     let open =
         |name: &&String| container.pointer(&format!("/resources/{part}")).and_then(|own| own.get(*name)).is_none();
@@ -62,10 +63,10 @@ fn fill_in(container: &mut Value, part: &str, amounts: &BTreeMap<String, Value>)
     names
 }
 
-/// Whether a pod keeps to a range.
+/// Checks a pod against a range.
 ///
 /// # Errors
-/// What it does not keep to, as clients are told.
+/// Returns the violations, as a message for the client.
 pub fn check(range: &Value, pod: &Value) -> Result<(), String> {
     let mut wrong = Vec::new();
     let spec = pod.get("spec").unwrap_or(&Value::Null);
@@ -92,10 +93,10 @@ fn told(wrong: &[String]) -> Result<(), String> {
     }
 }
 
-/// Whether a claim for a volume keeps to a range; only what it asks for counts.
+/// Checks a PersistentVolumeClaim's requests against a range.
 ///
 /// # Errors
-/// What it does not keep to, as clients are told.
+/// Returns the violations, as a message for the client.
 pub fn check_claim(range: &Value, claim: &Value) -> Result<(), String> {
     const KIND: &str = "PersistentVolumeClaim";
     let requests = named(claim, "/spec/resources/requests");
@@ -146,7 +147,7 @@ fn keep(item: &Value, requests: &Amounts<'_>, limits: &Amounts<'_>, wrong: &mut 
     }
 }
 
-// Upstream divides so, and clients see the digits.
+// Divide exactly as upstream does, because the digits appear in the message.
 fn ratio(
     name: &str,
     kind: &str,
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn open_amounts_are_filled_in_and_told() {
+    fn applies_and_records_defaults() {
         let mut open = pod(json!({ "cpu": "1" }), json!({}));
         let item = json!({ "type": "Container", "default": { "cpu": "2", "memory": "2Gi" }, "defaultRequest": { "cpu": "500m", "memory": "1Gi" } });
         fill(&range(item), &mut open);
@@ -198,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_out_of_range_is_refused() {
+    fn rejects_amounts_out_of_range() {
         let one = pod(json!({ "cpu": "1" }), json!({ "cpu": "2" }));
         let item = |part: &str, amount: &str| json!({ "type": "Container", part: { "cpu": amount } });
         refused(item("min", "1"), &one, "");
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_keep_to_what_they_may_ask_for() {
+    fn checks_claim_requests() {
         let bounds =
             json!({ "type": "PersistentVolumeClaim", "min": { "storage": "1Gi" }, "max": { "storage": "2Gi" } });
         let check = |requests: Value, expect: &str| {

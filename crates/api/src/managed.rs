@@ -1,8 +1,7 @@
-//! Managed fields: who set which field last. Recorded by every writer, from the first write on.
+//! Managed fields: tracks which manager owns each field. Every write records them, starting with create.
 //!
-//! Main functions: [`update`] for everything but apply, [`decode`] and [`encode`] for what is stored; the sets are
-//! [`Set`]. Spec: <https://kubernetes.io/docs/reference/using-api/server-side-apply/#managed-fields>.
-//! Leaves out: apply itself ([`crate::apply`]); conversion of sets between versions of a kind.
+//! [`update`] handles all writes except apply, which is in [`crate::apply`]. Field sets are not converted between API
+//! versions. See <https://kubernetes.io/docs/reference/using-api/server-side-apply/#managed-fields>.
 
 use std::{cmp::Ordering, collections::BTreeMap, sync::LazyLock};
 
@@ -16,19 +15,19 @@ pub(crate) mod walk;
 pub use set::Set;
 pub use walk::{Changes, compare, fields_of};
 
-/// Entries of operation Update that an object keeps; older ones are merged. Upstream's bound.
+/// Maximum number of Update entries per object, as upstream. Older entries are merged.
 pub const UPDATE_MANAGERS_MAX: usize = 10;
 
-/// Manager of the merged older entries.
+/// The manager name of the merged older entries.
 const ANCIENT: &str = "ancient-changes";
 
-/// Longest manager name taken from a User-Agent, in bytes.
+/// Maximum length of a manager name derived from a User-Agent, in bytes.
 const MANAGER_MAX: usize = 128;
 
-/// Fields that nobody owns.
+/// Top-level fields that no manager owns.
 const UNOWNED: &[&str] = &["apiVersion", "kind"];
 
-/// Fields of `metadata` that nobody owns.
+/// Fields of `metadata` that no manager owns.
 const UNOWNED_METADATA: &[&str] = &[
     "name",
     "namespace",
@@ -41,33 +40,33 @@ const UNOWNED_METADATA: &[&str] = &[
     "resourceVersion",
 ];
 
-/// How a manager came by its fields.
+/// The kind of write through which a manager acquired its fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
-    /// By server-side apply.
+    /// Server-side apply.
     Apply,
-    /// By any other write.
+    /// Any other write.
     Update,
 }
 
 /// One entry of `metadata.managedFields`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Who.
+    /// The manager's name.
     pub manager: String,
-    /// How.
+    /// The kind of write.
     pub operation: Operation,
-    /// The version of the kind in which the fields are named.
+    /// The API version that the field paths refer to.
     pub api_version: String,
     /// When the set last changed.
     pub time: String,
-    /// Through which subresource; empty for the object itself.
+    /// The subresource written to; empty for the main resource.
     pub subresource: String,
-    /// What.
+    /// The owned fields.
     pub fields: Set,
 }
 
-/// Who writes, and how.
+/// The field manager and context of a write.
 #[derive(Clone, Copy, Debug)]
 pub struct Writer<'a> {
     /// Manager name: `fieldManager`, or [`manager_of_user_agent`].
@@ -78,11 +77,12 @@ pub struct Writer<'a> {
     pub subresource: &'a str,
     /// Time of the write, as [`meta::time`] prints it.
     pub time: &'a str,
-    /// Top-level fields that this write cannot change (`status`, or all but it), hence cannot own.
+    /// Top-level fields that this write cannot change and therefore cannot own: `status`, or everything except
+    /// `status`.
     pub ignored: &'a [&'a str],
 }
 
-/// The manager name of a client that gives none: its User-Agent up to the first `/`.
+/// Derives the default manager name from a User-Agent: the part before the first `/`.
 #[must_use]
 pub fn manager_of_user_agent(user_agent: &str) -> String {
     let name = user_agent.split('/').next().unwrap_or_default();
@@ -96,7 +96,7 @@ pub fn manager_of_user_agent(user_agent: &str) -> String {
     if manager.is_empty() { "unknown".to_owned() } else { manager }
 }
 
-/// Reads `metadata.managedFields`; `None` where an entry is malformed.
+/// Parses `metadata.managedFields`. Returns `None` if an entry is malformed.
 #[must_use]
 pub fn decode(object: &Value) -> Option<Vec<Entry>> {
     meta::managed_fields(object).iter().map(decode_entry).collect()
@@ -117,7 +117,7 @@ fn decode_entry(entry: &Value) -> Option<Entry> {
     Some(Entry { manager, operation, api_version, time: text("time"), subresource: text("subresource"), fields })
 }
 
-/// `metadata.managedFields` of these entries, in upstream's order; `None` where there are none.
+/// Encodes entries as `metadata.managedFields`, in upstream's order. Returns `None` if there are none.
 #[must_use]
 pub fn encode(mut entries: Vec<Entry>) -> Option<Value> {
     entries.sort_by(order);
@@ -154,7 +154,7 @@ fn encode_entry(entry: &Entry) -> Value {
 }
 
 impl Entry {
-    /// Whether a write by this writer and operation belongs to this entry.
+    /// Returns whether a write with this writer and operation belongs to this entry.
     #[must_use]
     pub fn is_of(&self, writer: &Writer<'_>, operation: Operation) -> bool {
         let same = self.manager == writer.manager && self.subresource == writer.subresource;
@@ -163,12 +163,12 @@ impl Entry {
     }
 }
 
-/// Sets `metadata.managedFields` of an object about to be written by create, update or patch.
-/// `live` is what is stored; `None` on create. Writing nothing new changes no entry, times included.
+/// Updates `metadata.managedFields` of an object for a create, update or patch. `live` is the stored object, or `None`
+/// on create. A write that changes nothing leaves all entries and their times unchanged.
 pub fn update(live: Option<&Value>, new: &mut Value, ty: &'static Type, writer: &Writer<'_>) {
     let mut entries = known_entries(live, new);
     meta::set(new, "managedFields", None);
-    // That `live` still has its entries makes no difference: nobody owns them.
+    // It does not matter that `live` still contains `managedFields`, because no manager owns that field.
     let nothing = Value::Object(Map::new());
     let changes =
         walk::compare(Some(live.unwrap_or(&nothing)), Some(new), Node::root(ty)).without_fields(writer.ignored);
@@ -181,7 +181,7 @@ pub fn update(live: Option<&Value>, new: &mut Value, ty: &'static Type, writer: 
     meta::set(new, "managedFields", encode(cap(kept)));
 }
 
-/// Entries to start from: the client's own edit of them if it made a sound one, else those stored.
+/// Returns the entries to start from: those sent by the client if they are valid, otherwise the stored ones.
 fn known_entries(live: Option<&Value>, new: &Value) -> Vec<Entry> {
     let sent = meta::managed_fields(new);
     if matches!(sent, [one] if one.as_object().is_some_and(Map::is_empty)) {
@@ -220,7 +220,7 @@ fn own(mine: Option<Entry>, touched: &Set, removed: &Set, writer: &Writer<'_>) -
     })
 }
 
-/// Without the fields that nobody owns.
+/// Removes the fields that no manager may own.
 pub(crate) fn owned(fields: &Set) -> Set {
     static NOBODYS: LazyLock<Set> = LazyLock::new(|| {
         let mut unowned = Set::new();

@@ -1,5 +1,6 @@
-//! Conditions on labels as Prometheus and Loki write them: `{app="web",pod=~"a.*"}`. Main types: [`Matcher`], which goes between members as
-//! JSON, and [`Matchers`], which are ready to be used. Spec:
+//! Label matchers in the syntax of Prometheus and Loki: `{app="web",pod=~"a.*"}`.
+//!
+//! A [`Matcher`] is sent between members as JSON, and [`Matchers`] is the compiled form. See
 //! <https://prometheus.io/docs/prometheus/latest/querying/basics/#instant-vector-selectors>.
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -7,10 +8,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use regex::bytes::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 
-/// Longest value, in bytes.
+/// Maximum length of a value, in bytes.
 pub const VALUE_BYTES_MAX: usize = 4 << 10;
 
-/// Conditions together.
+/// Maximum number of matchers in a selector.
 pub const MATCHERS_MAX: usize = 64;
 
 /// Size limits with which a regex is compiled, in turn. The regex crate does not report a size, so a regex is charged
@@ -27,16 +28,16 @@ const CASE_FOLD_BYTES: usize = 64 << 10;
 /// How a value is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Operator {
-    /// It is this.
+    /// The label equals the value.
     #[serde(rename = "=")]
     Is,
-    /// It is not.
+    /// The label does not equal the value.
     #[serde(rename = "!=")]
     IsNot,
-    /// All of it matches this expression.
+    /// The whole label value matches the regular expression.
     #[serde(rename = "=~")]
     Matches,
-    /// It does not.
+    /// The label value does not match the regular expression.
     #[serde(rename = "!~")]
     MatchesNot,
 }
@@ -49,24 +50,24 @@ impl Operator {
     }
 }
 
-/// A condition on a label. One that is absent counts as empty.
+/// A label matcher. An absent label is treated as empty.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Matcher {
-    /// The label.
+    /// The label name.
     pub label: String,
-    /// How it relates to the value.
+    /// The comparison operator.
     pub operator: Operator,
-    /// A value or an expression.
+    /// A literal value or a regular expression.
     pub value: String,
 }
 
-/// Why conditions are none.
+/// An error from compiling matchers.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MatcherError {
-    /// It cannot be compiled.
+    /// A regular expression cannot be compiled.
     #[error("expression {0:?}: {1}")]
     Expression(String, String),
-    /// There is more than is served.
+    /// A limit is exceeded.
     #[error("more than {0}")]
     TooMuch(String),
 }
@@ -149,7 +150,7 @@ fn folded_classes(pattern: &str) -> usize {
     ["[", "\\p", "\\P", "&&", "--", "~~"].iter().map(|start| pattern.matches(start).count()).sum()
 }
 
-/// Conditions that hold together.
+/// A compiled list of matchers, all of which must match.
 #[derive(Debug, Default)]
 pub struct Matchers(Vec<(Matcher, Option<Arc<Regex>>)>);
 
@@ -180,7 +181,7 @@ impl Matchers {
         matchers.iter().map(compile).collect::<Result<_, _>>().map(Self)
     }
 
-    /// Whether labels meet them, whose values are found by name.
+    /// Returns whether all matchers match. `value` looks up a label by name.
     pub fn hold<'a>(&self, value: impl Fn(&str) -> Option<&'a str>) -> bool {
         self.0.iter().all(|(matcher, regex)| {
             let value = value(&matcher.label).unwrap_or_default();
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_are_compared_as_a_whole_and_absent_ones_are_empty() {
+    fn matches_whole_values_and_treats_absent_as_empty() {
         let check = |operator, value: &str, expect: [bool; 2]| {
             let of = |label: &str| Matchers::new(&[matcher(label, operator, value)]).expect("matchers");
             let has = |name: &str| (name == "app").then_some("web");
@@ -214,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_is_told() {
+    fn reports_invalid_matchers() {
         let check = |matchers: &[Matcher], expect: &str| {
             let told = Matchers::new(matchers).expect_err("refused").to_string();
             assert!(told.contains(expect), "{told}");

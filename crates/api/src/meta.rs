@@ -1,19 +1,17 @@
-//! Reads and writes `metadata` of an object, and the two time formats Kubernetes has.
+//! Accessors for an object's `metadata`, and the two Kubernetes time formats. Validation is in [`crate::object_meta`].
 //!
-//! Main type: none; functions on [`Value`]. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/common-definitions/object-meta/>.
-//! Leaves out: checks ([`crate::object_meta`]); who may set which field (`apiserver`).
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/common-definitions/object-meta/>.
 
 use jiff::Timestamp;
 use serde_json::{Map, Value};
 
-/// `metadata` of an object; `None` where there is none or it is no object.
+/// Returns `metadata`, or `None` if it is absent or not an object.
 #[must_use]
 pub fn get(object: &Value) -> Option<&Map<String, Value>> {
     object.get("metadata")?.as_object()
 }
 
-/// `metadata`, made if absent, null or no object; `None` if the object itself is none.
+/// Returns `metadata`, creating it if it is absent or not an object. Returns `None` if `object` is not an object.
 pub fn get_mut(object: &mut Value) -> Option<&mut Map<String, Value>> {
     let metadata = object.as_object_mut()?.entry("metadata").or_insert_with(|| Value::Object(Map::new()));
     if !metadata.is_object() {
@@ -22,7 +20,7 @@ pub fn get_mut(object: &mut Value) -> Option<&mut Map<String, Value>> {
     metadata.as_object_mut()
 }
 
-/// A string field of `metadata`; absent reads as empty.
+/// Returns a string field of `metadata`, or an empty string if it is absent.
 #[must_use]
 pub fn text<'a>(object: &'a Value, field: &str) -> &'a str {
     get(object).and_then(|metadata| metadata.get(field)).and_then(Value::as_str).unwrap_or_default()
@@ -145,7 +143,7 @@ fn list<'a>(object: &'a Value, field: &str) -> &'a [Value] {
     list.map_or(&[], Vec::as_slice)
 }
 
-/// Whether deletion has begun.
+/// Returns whether the object has a deletion timestamp.
 #[must_use]
 pub fn is_being_deleted(object: &Value) -> bool {
     !deletion_timestamp(object).is_empty()
@@ -157,19 +155,19 @@ pub fn controller_of(object: &Value) -> Option<&Value> {
     owner_references(object).iter().find(|owner| owner.get("controller") == Some(&Value::Bool(true)))
 }
 
-/// metav1.Time: RFC 3339 in UTC to the second, `2006-01-02T15:04:05Z`; fractions are cut off.
+/// Formats a `metav1.Time`: RFC 3339 in UTC, truncated to seconds (`2006-01-02T15:04:05Z`).
 #[must_use]
 pub fn time(at: Timestamp) -> String {
     at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
-/// metav1.MicroTime: six decimals, `2006-01-02T15:04:05.000000Z`.
+/// Formats a `metav1.MicroTime`, with six decimals (`2006-01-02T15:04:05.000000Z`).
 #[must_use]
 pub fn micro_time(at: Timestamp) -> String {
     at.strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string()
 }
 
-/// Reads either format, with any offset; `None` if it is neither.
+/// Parses either time format, with any UTC offset. Returns `None` if the text is invalid.
 #[must_use]
 pub fn parse_time(text: &str) -> Option<Timestamp> {
     let separated = text.as_bytes().get(10).is_some_and(|byte| *byte == b'T');
@@ -191,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_text_is_removed() {
+    fn empty_string_removes_field() {
         let mut object = json!({"metadata": {"name": "a"}});
         set_uid(&mut object, "u");
         set_name(&mut object, "");

@@ -1,8 +1,7 @@
-//! What names, label keys and label values may look like, and names made from `generateName`.
+//! Validation of names, label keys and label values, and name generation for `generateName`.
 //!
-//! Main functions return one message per broken rule. Spec:
-//! <https://kubernetes.io/docs/concepts/overview/working-with-objects/names/> and RFC 1035, RFC 1123.
-//! Leaves out: which kind follows which rule ([`crate::kinds`]).
+//! Each check returns one message per violated rule. [`crate::kinds`] defines which rule applies to which kind. See
+//! <https://kubernetes.io/docs/concepts/overview/working-with-objects/names/>, RFC 1035 and RFC 1123.
 
 /// Longest RFC 1123 or RFC 1035 label, in bytes.
 pub const LABEL_MAX: usize = 63;
@@ -10,13 +9,14 @@ pub const LABEL_MAX: usize = 63;
 /// Longest RFC 1123 subdomain, in bytes.
 pub const SUBDOMAIN_MAX: usize = 253;
 
-/// Characters that a generated suffix is drawn from: no vowels and nothing that looks like one, so no words.
+/// The alphabet of generated suffixes. It has no vowels or digits that resemble them, so that suffixes cannot spell
+/// words.
 pub const SUFFIX_ALPHABET: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
 
 /// Length of a generated suffix.
 pub const SUFFIX_LENGTH: usize = 5;
 
-/// Longest base kept under a generated suffix: together they fit a label.
+/// Maximum length of the prefix of a generated name, so that the whole name fits in a label.
 pub const GENERATED_BASE_MAX: usize = LABEL_MAX - SUFFIX_LENGTH;
 
 const LABEL_FORMAT: &str = "[a-z0-9]([-a-z0-9]*[a-z0-9])?";
@@ -27,8 +27,7 @@ const SUBDOMAIN_WORDS: &str = "a lowercase RFC 1123 subdomain must consist of lo
 const KEY_WORDS: &str =
     "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character";
 
-/// The name that `generateName` gives with these random numbers, taken modulo the alphabet.
-/// Draw anew on a collision.
+/// Generates a name from a `generateName` prefix and random numbers. On a collision, call it again with new numbers.
 #[must_use]
 pub fn generate(base: &str, random: [u32; SUFFIX_LENGTH]) -> String {
     let mut end = base.len().min(GENERATED_BASE_MAX);
@@ -40,7 +39,7 @@ pub fn generate(base: &str, random: [u32; SUFFIX_LENGTH]) -> String {
     name
 }
 
-/// RFC 1123 label: names of namespaces, for one.
+/// Validates an RFC 1123 label, such as a namespace name.
 #[must_use]
 pub fn dns1123_label(name: &str) -> Vec<String> {
     let mut errors = too_long(name, LABEL_MAX, "characters");
@@ -55,13 +54,13 @@ pub fn dns1123_label(name: &str) -> Vec<String> {
     errors
 }
 
-/// RFC 1123 subdomain: names of most kinds.
+/// Validates an RFC 1123 subdomain, the name format of most kinds.
 #[must_use]
 pub fn dns1123_subdomain(name: &str) -> Vec<String> {
     subdomain(name, "characters")
 }
 
-/// A wildcard subdomain, `*.example.com`: hosts of Ingresses.
+/// Validates a wildcard subdomain such as `*.example.com`, used for Ingress hosts.
 #[must_use]
 pub fn wildcard_dns1123_subdomain(name: &str) -> Vec<String> {
     const WORDS: &str = "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which must consist of lower case alphanumeric characters, '-' or '.' and end with an alphanumeric character";
@@ -80,7 +79,7 @@ fn subdomain(name: &str, unit: &str) -> Vec<String> {
     errors
 }
 
-/// RFC 1035 label: names of Services.
+/// Validates an RFC 1035 label.
 #[must_use]
 pub fn dns1035_label(name: &str) -> Vec<String> {
     const FORMAT: &str = "[a-z]([-a-z0-9]*[a-z0-9])?";
@@ -92,7 +91,7 @@ pub fn dns1035_label(name: &str) -> Vec<String> {
     errors
 }
 
-/// Label key, also called qualified name: `[prefix/]name`.
+/// Validates a qualified name such as a label key: `[prefix/]name`.
 #[must_use]
 pub fn qualified_name(key: &str) -> Vec<String> {
     let words = || regex(KEY_WORDS, KEY_FORMAT, &["MyName", "my.name", "123-abc"]);
@@ -123,7 +122,7 @@ pub fn qualified_name(key: &str) -> Vec<String> {
     errors
 }
 
-/// Label value; may be empty.
+/// Validates a label value, which may be empty.
 #[must_use]
 pub fn label_value(value: &str) -> Vec<String> {
     const FORMAT: &str = "(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?";
@@ -135,7 +134,7 @@ pub fn label_value(value: &str) -> Vec<String> {
     errors
 }
 
-/// Anything that fits one segment of a URL's path: names of RBAC objects.
+/// Validates a name that only has to be a valid URL path segment, as for RBAC objects.
 #[must_use]
 pub fn path_segment(name: &str) -> Vec<String> {
     match name {
@@ -144,13 +143,13 @@ pub fn path_segment(name: &str) -> Vec<String> {
     }
 }
 
-/// The start of a [`path_segment`].
+/// Validates a prefix of a [`path_segment`].
 #[must_use]
 pub fn path_segment_prefix(name: &str) -> Vec<String> {
     ["/", "%"].iter().filter(|part| name.contains(**part)).map(|part| format!("may not contain '{part}'")).collect()
 }
 
-/// C identifier.
+/// Validates a C identifier.
 #[must_use]
 pub fn c_identifier(name: &str) -> Vec<String> {
     const WORDS: &str = "a valid C identifier must start with alphabetic character or '_', followed by a string of alphanumeric characters or '_'";
@@ -161,7 +160,7 @@ pub fn c_identifier(name: &str) -> Vec<String> {
     vec![regex(WORDS, "[A-Za-z_][A-Za-z0-9_]*", &["my_name", "MY_NAME", "MyName"])]
 }
 
-/// Name of an environment variable, by the relaxed rule in force since 1.34.
+/// Validates an environment variable name, by the relaxed rule in force since 1.34.
 #[must_use]
 pub fn env_var(name: &str) -> Vec<String> {
     const WORDS: &str =
@@ -173,7 +172,7 @@ pub fn env_var(name: &str) -> Vec<String> {
     if printable { Vec::new() } else { vec![WORDS.to_owned()] }
 }
 
-/// Key of a ConfigMap's or Secret's data.
+/// Validates a key of a ConfigMap or Secret.
 #[must_use]
 pub fn config_map_key(key: &str) -> Vec<String> {
     const WORDS: &str = "a valid config key must consist of alphanumeric characters, '-', '_' or '.'";
@@ -189,9 +188,9 @@ pub fn config_map_key(key: &str) -> Vec<String> {
     errors
 }
 
-/// What a `generateName` is checked as: a trailing dash is fine, since a suffix follows.
+/// Masks a trailing dash in a `generateName` for validation, because a suffix will follow it.
 ///
-/// Upstream cuts one character more than the dash; kept, because which bases pass is part of the contract.
+/// Upstream also removes the character before the dash. This does the same, so that the same prefixes are accepted.
 #[must_use]
 pub fn mask_trailing_dash(base: &str) -> String {
     match base.strip_suffix('-').and_then(|rest| rest.char_indices().next_back()) {
@@ -237,7 +236,7 @@ mod tests {
     type Rule = fn(&str) -> Vec<String>;
 
     #[test]
-    fn rules_tell_good_from_bad() {
+    fn rules_accept_valid_and_reject_invalid_names() {
         let rules: [(Rule, &[&str], &[&str]); 8] = [
             (dns1123_label, &["a", "0-a", "a--b"], &["", "-a", "a-", "A", "a.b", "a_b", "é"]),
             (dns1123_subdomain, &["a", "a.b-c.0"], &["", ".a", "a.", "a..b", "A.b", "a.-b"]),
@@ -255,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn breaches_are_worded_as_kubernetes_words_them() {
+    fn messages_match_upstream() {
         let label = "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must start and end with an alphanumeric character (e.g. 'my-name',  or '123-abc', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?')";
         assert_eq!(dns1123_label("A"), [label]);
         assert_eq!(dns1123_label("a.b"), ["must not contain dots"]);
@@ -269,14 +268,14 @@ mod tests {
     }
 
     #[test]
-    fn a_generated_name_fits_a_label() {
+    fn generated_name_fits_a_label() {
         assert_eq!(generate("web-", [0, 1, 26, 27, 54]), "web-bc9bb");
         assert_eq!(generate(&"x".repeat(100), [0; 5]).len(), LABEL_MAX);
         assert_eq!(generate(&"é".repeat(50), [0; 5]), "é".repeat(29) + "bbbbb");
     }
 
     #[test]
-    fn a_trailing_dash_is_fine_before_a_suffix() {
+    fn prefix_may_end_with_a_dash() {
         for (base, expect) in [("web-", "wea"), ("a-", "a"), ("-", "-"), ("", ""), ("web", "web"), ("aé-", "aa")] {
             assert_eq!(mask_trailing_dash(base), expect);
         }

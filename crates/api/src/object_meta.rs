@@ -1,8 +1,7 @@
-//! Checks `metadata`, on create and on update; the same for all kinds.
+//! Validation of `metadata` on create and update, common to all kinds.
 //!
-//! Main functions: [`validate`], [`validate_update`]. Spec:
+//! [`crate::strict`] rejects wrong JSON types; here such values read as absent. See
 //! <https://kubernetes.io/docs/reference/kubernetes-api/common-definitions/object-meta/>.
-//! Leaves out: wrong JSON types ([`crate::strict`]); wrongly typed values are read as absent here.
 
 use std::collections::BTreeSet;
 
@@ -13,25 +12,25 @@ use crate::{
     gotext, meta, names,
 };
 
-/// Bytes that all annotations together, keys and values, may have.
+/// Maximum total size of annotation keys and values, in bytes.
 pub const ANNOTATIONS_MAX: usize = 256 * 1024;
 
-/// Bytes of a field manager's name.
+/// Maximum length of a field manager's name.
 pub const FIELD_MANAGER_MAX: usize = 128;
 
-/// Bytes of the `subresource` of a managed fields entry.
+/// Maximum length of `subresource` in a managed fields entry.
 const SUBRESOURCE_MAX: usize = 256;
 
-/// Root of the paths that errors name.
+/// The root of all error paths.
 const METADATA: Path<'static> = Path::new("metadata");
 
 const ORPHAN: &str = "orphan";
 const FOREGROUND: &str = "foregroundDeletion";
 
-/// What a kind's names must look like: `(name, is it only a prefix)` to messages.
+/// A kind's name rule. Takes the name and whether it is only a prefix, and returns error messages.
 pub type NameCheck = fn(&str, bool) -> Vec<String>;
 
-/// Checks `metadata` of an object to be created; the name has been generated already.
+/// Validates `metadata` on create, after the name has been generated.
 pub fn validate(object: &Value, namespaced: bool, name_check: NameCheck, errors: &mut Errors) {
     let generate_name = meta::generate_name(object);
     if !generate_name.is_empty() {
@@ -56,7 +55,7 @@ pub fn validate(object: &Value, namespaced: bool, name_check: NameCheck, errors:
     check_managed_fields(object, errors);
 }
 
-/// Checks `metadata` of an object to be updated against what is stored.
+/// Validates `metadata` on update, against the stored object.
 pub fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     if meta::is_being_deleted(old) {
         check_no_new_finalizers(new, old, errors);
@@ -79,7 +78,7 @@ pub fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     check_managed_fields(new, errors);
 }
 
-/// A field manager's name as a request parameter or in an entry.
+/// Validates a field manager's name, from a request parameter or a managed fields entry.
 pub fn check_field_manager(manager: &str, path: &Path<'_>, errors: &mut Errors) {
     if manager.len() > FIELD_MANAGER_MAX {
         errors.too_long(path, FIELD_MANAGER_MAX);
@@ -90,7 +89,7 @@ pub fn check_field_manager(manager: &str, path: &Path<'_>, errors: &mut Errors) 
     }
 }
 
-/// Labels wherever they occur: metadata, pod templates, `matchLabels`.
+/// Validates a label map, as in metadata, pod templates and `matchLabels`.
 pub fn check_labels(labels: Option<&Map<String, Value>>, path: &Path<'_>, errors: &mut Errors) {
     for (key, value) in labels.into_iter().flatten() {
         names::qualified_name(key).into_iter().for_each(|message| errors.invalid(path, key.as_str(), message));
@@ -99,7 +98,7 @@ pub fn check_labels(labels: Option<&Map<String, Value>>, path: &Path<'_>, errors
     }
 }
 
-/// Annotations wherever they occur.
+/// Validates an annotation map.
 pub fn check_annotations(annotations: Option<&Map<String, Value>>, path: &Path<'_>, errors: &mut Errors) {
     let mut bytes = 0;
     for (key, value) in annotations.into_iter().flatten() {
@@ -176,7 +175,7 @@ fn check_finalizers(object: &Value, errors: &mut Errors) {
     }
 }
 
-/// Finalizers of built-in kinds are Kubernetes' own, or say whose they are. Those of the `old` object may stay.
+/// Checks that the finalizers of a built-in kind are standard or domain-qualified. Those already on `old` are exempt.
 pub fn check_finalizer_names(object: &Value, old: Option<&Value>, errors: &mut Errors) {
     const WHY: &str = "name is neither a standard finalizer name nor is it fully qualified";
     let path = METADATA.child("finalizers");

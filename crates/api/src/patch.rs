@@ -1,10 +1,9 @@
-//! JSON Patch (RFC 6902) and JSON Merge Patch (RFC 7386), with Kubernetes' limits and refusals.
+//! JSON Patch (RFC 6902), JSON Merge Patch (RFC 7386) and strategic merge patch, with Kubernetes' limits and errors.
 //!
-//! Main functions: [`json`], [`merge`], [`strategic`]. Spec:
+//! Server-side apply is in [`crate::apply`]. The caller validates the result. See
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#patch-and-apply>.
-//! Leaves out: server-side apply ([`crate::apply`]); checks of the result.
 
-#![allow(clippy::result_large_err, reason = "a refusal ends the request: it is moved once, and boxing it helps nobody")]
+#![allow(clippy::result_large_err, reason = "an error ends the request and is moved only once, so boxing gains nothing")]
 
 mod quirk;
 
@@ -20,19 +19,19 @@ use crate::{
 
 pub use crate::strategic::StrategicError;
 
-/// Operations of one JSON Patch; upstream's bound.
+/// Maximum number of operations in a JSON Patch, as upstream.
 pub const OPERATIONS_MAX: usize = 10_000;
 
-/// Bytes that `copy` operations may add in all, since each can double an object; upstream's bound.
+/// Maximum total bytes added by `copy` operations, as upstream. Each one can double an object's size.
 const COPIED_MAX: usize = 3 << 20;
 
 /// List items that can be shifted in memory for the cost of one step.
 const SHIFTS_PER_STEP: usize = 16;
 
-/// Applies a JSON Patch, whole or not at all.
+/// Applies a JSON Patch atomically.
 ///
 /// # Errors
-/// 400 malformed, 413 too many operations or steps, 422 an operation or test failed.
+/// 400 if the patch is malformed, 413 if it has too many operations or steps, and 422 if an operation or test fails.
 pub fn json(object: &mut Value, patch: &[u8]) -> Result<(), Status> {
     let patch: Value = serde_json::from_slice(patch).map_err(|error| Status::bad_request(error.to_string()))?;
     let count = patch.as_array().map_or(0, Vec::len);
@@ -60,37 +59,37 @@ pub fn json(object: &mut Value, patch: &[u8]) -> Result<(), Status> {
 /// Applies a JSON Merge Patch.
 ///
 /// # Errors
-/// 400 where it is no JSON object.
+/// 400 if the patch is not a JSON object.
 pub fn merge(object: &mut Value, patch: &[u8]) -> Result<(), Status> {
     json_patch::merge(object, &parse(patch)?.0);
     Ok(())
 }
 
-/// Reads a merge patch or a strategic one; tells of its fields that occur twice.
+/// Parses a merge patch or strategic merge patch. Also returns warnings about duplicate fields.
 ///
 /// # Errors
-/// 400 where it is no JSON object.
+/// 400 if the patch is not a JSON object.
 pub fn parse(patch: &[u8]) -> Result<(Value, Vec<String>), Status> {
     let malformed = |error: &dyn std::fmt::Display| Status::bad_request(format!("error decoding patch: {error}"));
     match strict::parse(patch) {
         Ok((patch, twice)) if patch.is_object() => Ok((patch, twice)),
-        Ok(_) => Err(malformed(&"it is no JSON object")),
+        Ok(_) => Err(malformed(&"the patch must be a JSON object")),
         Err(error) => Err(malformed(&error)),
     }
 }
 
-/// Applies a strategic merge patch, whole or not at all.
+/// Applies a strategic merge patch atomically.
 ///
 /// # Errors
-/// 400 where it is no JSON object or a directive is malformed; 422 and 500 as upstream.
+/// 400 if the patch is not a JSON object or a directive is malformed; 422 and 500 as upstream.
 pub fn strategic(object: &mut Value, patch: &[u8], ty: &'static Type) -> Result<(), Status> {
     strategic_parsed(object, &parse(patch)?.0, ty)
 }
 
-/// As [`strategic`], of what [`parse`] has read.
+/// Like [`strategic`], for a patch from [`parse`].
 ///
 /// # Errors
-/// As [`strategic`].
+/// The same as [`strategic`].
 pub fn strategic_parsed(object: &mut Value, patch: &Value, ty: &'static Type) -> Result<(), Status> {
     let of = |value: &Value| value.as_object().cloned().unwrap_or_default();
     let merged = crate::strategic::merge(of(object), of(patch), ty).map_err(|error| refusal(&error))?;
@@ -98,7 +97,7 @@ pub fn strategic_parsed(object: &mut Value, patch: &Value, ty: &'static Type) ->
     Ok(())
 }
 
-/// As [`merge`], of what [`parse`] has read.
+/// Like [`merge`], for a patch from [`parse`].
 pub fn merge_parsed(object: &mut Value, patch: &Value) {
     json_patch::merge(object, patch);
 }
@@ -112,13 +111,13 @@ fn refusal(error: &StrategicError) -> Status {
     }
 }
 
-/// 422 as upstream words every failed operation.
+/// Builds upstream's generic 422 for a failed operation.
 fn unprocessable() -> Status {
     let message = "the server rejected our request due to an error in our request";
     Status::failure(422, "Invalid", message, Some(Details::default()))
 }
 
-/// Refuses what would make the object too large or too deep, before it is made.
+/// Rejects an operation that would make the object too large or too deep, before it is applied.
 fn check_growth(object: &Value, operation: &PatchOperation, copied: &mut usize) -> Result<(), Status> {
     let steps = operation.path().tokens().count();
     let added = match operation {
@@ -182,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn applies_json_patches_whole_or_not_at_all() {
+    fn applies_json_patches_atomically() {
         check_json(&json!([{"op": "add", "path": "/a/b/-", "value": 3}]), Ok(json!({"a": {"b": [1, 2, 3]}})));
         check_json(
             &json!([{"op": "copy", "from": "/a/b", "path": "/c"}]),
@@ -198,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn takes_what_upstream_takes_beyond_the_rfc() {
+    fn accepts_upstream_extensions_to_the_rfc() {
         let absent = |path: &str| json!([{"op": "test", "path": path, "value": null}]);
         check_json(&absent("/a/c"), Ok(json!({"a": {"b": [1, 2]}})));
         check_json(&absent("/a/b"), Err(422));
@@ -232,7 +231,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_merge_patch_applied_twice_is_applied_once(before in object(), patch in object()) {
+        fn merge_patch_is_idempotent(before in object(), patch in object()) {
             let (mut once, bytes) = (before, patch.to_string());
             merge(&mut once, bytes.as_bytes()).unwrap();
             let mut twice = once.clone();
@@ -241,14 +240,14 @@ mod tests {
         }
 
         #[test]
-        fn an_empty_merge_patch_changes_nothing(before in object()) {
+        fn empty_merge_patch_changes_nothing(before in object()) {
             let mut after = before.clone();
             merge(&mut after, b"{}").unwrap();
             prop_assert_eq!(before, after);
         }
 
         #[test]
-        fn a_merge_patch_of_null_removes(mut before in object()) {
+        fn merge_patch_null_removes_field(mut before in object()) {
             merge(&mut before, br#"{"a":null}"#).unwrap();
             prop_assert!(before.get("a").is_none());
         }

@@ -1,13 +1,14 @@
-//! Objects in protobuf, which client-go's typed clients (also kubectl from 1.32 on) send and ask for where a kind is built in.
+//! The Kubernetes protobuf encoding, which client-go's typed clients and kubectl 1.32+ use for built-in kinds.
 //!
-//! Main entries: [`decode`], [`encode`]. Messages are described by [`crate::facts`]; `wire` has the encoding itself. Spec:
-//! <https://kubernetes.io/docs/reference/using-api/api-concepts/#protobuf-encoding>,
+//! [`decode`] and [`encode`] are driven by the schemas in [`crate::type_info`]. Decoding lists and patches is not
+//! supported.
+//!
+//! Go sends most fields even if they are empty, so protobuf does not distinguish empty from absent as JSON does. Empty
+//! optional strings are dropped, except those in `KEEP_EMPTY`. Zeros are kept, except those in `ZERO_IS_ABSENT` and in
+//! `zeros`.
+//!
+//! See <https://kubernetes.io/docs/reference/using-api/api-concepts/#protobuf-encoding> and
 //! <https://protobuf.dev/programming-guides/encoding/>.
-//!
-//! Go sends most fields although they are empty and does not tell "empty" from "absent" as JSON does. Empty strings of
-//! optional fields are dropped, but for those in `EMPTY_MEANS_SOMETHING`; zeros are kept, except those in `ZERO_IS_ABSENT`
-//! and in `zeros`.
-//! Leaves out: reading lists, patches.
 
 mod decode;
 mod encode;
@@ -25,13 +26,13 @@ pub use envelope::{TAIL, encode, envelope, frame, list, partial, push_item};
 /// Media type of the encoding.
 pub const MEDIA: &str = "application/vnd.kubernetes.protobuf";
 
-/// What an encoded object begins with.
+/// The prefix of every encoded object.
 const MAGIC: &[u8] = b"k8s\0";
 
-/// What a CRD's schema is.
+/// The type name of a CRD schema.
 const SCHEMA: &str = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaProps";
 
-/// Optional strings for which "" differs from absent: (type, field).
+/// Optional strings for which empty differs from absent, as type and field.
 const EMPTY_MEANS_SOMETHING: &[(&str, &str)] = &[
     ("io.k8s.api.core.v1.PersistentVolumeClaimSpec", "storageClassName"),
     ("io.k8s.api.core.v1.PersistentVolumeClaimSpec", "volumeAttributesClassName"),
@@ -41,7 +42,7 @@ const EMPTY_MEANS_SOMETHING: &[(&str, &str)] = &[
     ("io.k8s.api.core.v1.HostPathVolumeSource", "type"),
 ];
 
-/// Optional numbers and bools that Go always sends, for which zero is what JSON leaves out: (type, field).
+/// Optional numbers and bools that Go always sends in protobuf and omits from JSON if zero, as type and field.
 const ZERO_IS_ABSENT: &[(&str, &str)] = &[
     ("io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta", "generation"),
     ("io.k8s.api.core.v1.Event", "count"),
@@ -82,7 +83,7 @@ const ZERO_IS_ABSENT: &[(&str, &str)] = &[
     ("io.k8s.api.apps.v1.StatefulSetSpec", "minReadySeconds"),
 ];
 
-/// Whether what Go sent, or a JSON client wrote out, is what Go leaves out of JSON.
+/// Returns whether Go would omit this value from JSON.
 pub(crate) fn is_absent(ty: &Type, field: &Field, value: &Value) -> bool {
     let listed = |table: &[(&str, &str)]| table.contains(&(ty.name, field.name));
     match value {

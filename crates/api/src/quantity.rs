@@ -1,23 +1,22 @@
-//! Quantities: `100m`, `1.5Gi`, `1e3`. Exact arithmetic in billionths, and the one canonical way to write each.
+//! Resource quantities such as `100m`, `1.5Gi` and `1e3`, with exact arithmetic in nano-units and canonical formatting.
 //!
-//! Main type: [`Quantity`]. Spec:
+//! Values above 10^29 are rejected; upstream stores them as big integers. See
 //! <https://kubernetes.io/docs/reference/kubernetes-api/common-definitions/quantity/>.
-//! Leaves out: values past 10^29, which upstream holds in big integers and we refuse.
 
 use std::{cmp::Ordering, fmt, str::FromStr};
 
 use serde_json::Value;
 
-/// Billionths in a unit: the finest step a quantity has.
+/// Nano-units per unit. A nano-unit is the smallest step of a quantity.
 const NANO: i128 = 1_000_000_000;
 
-/// Longest text looked at; upstream has no bound, no real quantity comes near.
+/// Maximum length of the text. Upstream has no limit, but no real quantity comes close.
 const TEXT_MAX: usize = 128;
 
-/// Digits below which upstream takes its fast path, which keeps the text as written if it looks canonical.
+/// Maximum digits for upstream's fast path, which keeps the original text if it looks canonical.
 const FAST_DIGITS: usize = 18;
 
-/// How a quantity is written.
+/// The notation of a quantity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// `1k`, `1M`: powers of ten by suffix.
@@ -28,7 +27,7 @@ pub enum Format {
     DecimalExponent,
 }
 
-/// An amount and how it is written.
+/// An amount and its notation.
 #[derive(Clone, Debug)]
 pub struct Quantity {
     nanos: i128,
@@ -36,10 +35,10 @@ pub struct Quantity {
     text: Option<String>,
 }
 
-/// Why a text is no quantity.
+/// An error from parsing a quantity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuantityError {
-    /// It is not a number and a suffix.
+    /// The text is not a number followed by a suffix.
     #[error("quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'")]
     Format,
     /// The number is malformed, or too large.
@@ -65,16 +64,16 @@ struct Parts<'a> {
 }
 
 impl Quantity {
-    /// A number of billionths.
+    /// Creates a quantity from nano-units.
     #[must_use]
     pub const fn from_nanos(nanos: i128, format: Format) -> Self {
         Self { nanos, format, text: None }
     }
 
-    /// A JSON string or number, as either may stand where a quantity is wanted.
+    /// Parses a JSON string or number.
     ///
     /// # Errors
-    /// Where it is neither, or no quantity.
+    /// Fails if the value has another type or is not a valid quantity.
     pub fn from_json(value: &Value) -> Result<Self, QuantityError> {
         match value {
             Value::String(text) => text.trim().parse(),
@@ -83,25 +82,25 @@ impl Quantity {
         }
     }
 
-    /// The amount in billionths.
+    /// Returns the amount in nano-units.
     #[must_use]
     pub const fn nanos(&self) -> i128 {
         self.nanos
     }
 
-    /// The amount in thousandths, rounded away from zero, at most what fits.
+    /// Returns the amount in milli-units, rounded away from zero and saturating.
     #[must_use]
     pub fn milli_value(&self) -> i64 {
         clamp(div_away(self.nanos, NANO / 1000))
     }
 
-    /// The amount in whole units, rounded away from zero, at most what fits.
+    /// Returns the amount in whole units, rounded away from zero and saturating.
     #[must_use]
     pub fn value(&self) -> i64 {
         clamp(div_away(self.nanos, NANO))
     }
 
-    /// The same, at the precision that amounts of resources have: thousandths, rounded away from zero.
+    /// Rounds away from zero to milli-units, the precision of resource amounts.
     #[must_use]
     pub fn rounded_to_milli(self) -> Self {
         let step = NANO / 1000;
@@ -111,20 +110,20 @@ impl Quantity {
         }
     }
 
-    /// Whether it is nothing.
+    /// Returns whether the amount is zero.
     #[must_use]
     pub const fn is_zero(&self) -> bool {
         self.nanos == 0
     }
 
-    /// The sum, written as the left one unless that is zero. Saturates.
+    /// Returns the saturating sum, in the format of `self` unless `self` is zero.
     #[must_use]
     pub fn plus(&self, other: &Self) -> Self {
         let format = if self.is_zero() { other.format } else { self.format };
         Self::from_nanos(self.nanos.saturating_add(other.nanos), format)
     }
 
-    /// The difference, written as the left one unless that is zero. Saturates.
+    /// Returns the saturating difference, in the format of `self` unless `self` is zero.
     #[must_use]
     pub fn minus(&self, other: &Self) -> Self {
         let format = if self.is_zero() { other.format } else { self.format };
@@ -187,7 +186,7 @@ impl fmt::Display for Quantity {
     }
 }
 
-/// Upstream's fast path keeps what was written where it takes it for canonical (`+5`, `05` and `1E3` pass).
+/// Returns whether upstream's fast path considers the text canonical and keeps it, as it does for `+5`, `05` and `1E3`.
 fn keeps_text(digits: &str, number: i128, format: Format, exponent: i32, fraction: bool) -> bool {
     let significant = digits.trim_start_matches('0');
     if digits.len() > FAST_DIGITS {
@@ -250,7 +249,7 @@ fn power(number: i128, exponent: i32) -> Result<i128, QuantityError> {
     }
 }
 
-/// `number * 10^-scale * 2^exponent` in billionths, rounded up, capped at the largest 64-bit integer.
+/// `number * 10^-scale * 2^exponent` in nano-units, rounded up and capped at `i64::MAX` units.
 fn binary(number: i128, exponent: i32, scale: i32) -> Result<i128, QuantityError> {
     let cap = i128::from(i64::MAX) * NANO;
     let scaled = number.checked_mul(1 << exponent).and_then(|units| power(units, 9 - scale).ok());
@@ -340,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_quantity() {
+    fn rejects_invalid_quantities() {
         let cases = [
             ("", QuantityError::Format),
             ("1 Mi", QuantityError::Format),
@@ -356,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn reckons_exactly() {
+    fn arithmetic_is_exact() {
         let of = |text: &str| text.parse::<Quantity>().unwrap();
         assert_eq!(of("100m").plus(&of("0.9")).to_string(), "1");
         assert_eq!(of("1Gi").minus(&of("1Mi")).to_string(), "1023Mi");
@@ -367,7 +366,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_canonical_form_reads_back(nanos in -10i128.pow(27)..10i128.pow(27), form in 0usize..3) {
+        fn canonical_form_round_trips(nanos in -10i128.pow(27)..10i128.pow(27), form in 0usize..3) {
             let format = [Format::DecimalSi, Format::BinarySi, Format::DecimalExponent][form];
             let quantity = Quantity::from_nanos(nanos, format);
             let again: Quantity = quantity.to_string().parse().unwrap();
@@ -376,7 +375,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_makes_it_panic(text in "[+-]?[0-9.]{0,30}[a-zA-Z]{0,3}[+-]?[0-9]{0,12}") {
+        fn arbitrary_text_does_not_panic(text in "[+-]?[0-9.]{0,30}[a-zA-Z]{0,3}[+-]?[0-9]{0,12}") {
             _ = text.parse::<Quantity>().map(|quantity| quantity.to_string());
         }
     }

@@ -1,7 +1,6 @@
-//! What objects count for against a ResourceQuota, and whether one more fits. Main functions: [`usage`] and [`charge`].
-//! Spec: <https://kubernetes.io/docs/concepts/policy/resource-quotas/>.
+//! ResourceQuota accounting: computes an object's usage and checks it against a quota. All functions are pure.
 //!
-//! Pure.
+//! See <https://kubernetes.io/docs/concepts/policy/resource-quotas/>.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,10 +29,10 @@ mod scope;
 
 pub use scope::{CONFLICTING, SCOPES, Scope, in_scope, scope_fits};
 
-/// Amounts by resource.
+/// Quantities by resource name.
 pub type Amounts = BTreeMap<String, Quantity>;
 
-/// Resources of pods without a prefix of their own.
+/// The standard quota resources of pods.
 const OF_PODS: &[&str] = &[
     "cpu",
     "ephemeral-storage",
@@ -47,37 +46,37 @@ const OF_PODS: &[&str] = &[
     "requests.memory",
 ];
 
-/// Resources that every container must name once a quota counts them: upstream's old rule.
+/// Resources that every container must specify if a quota limits them. This is a legacy rule of upstream.
 const NAMED_BY_ALL: &[&str] = &["cpu", "limits.cpu", "limits.memory", "memory", "requests.cpu", "requests.memory"];
 
 /// Resources whose requests and limits are counted.
 const COUNTED: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
 
-/// Resources of claims, of all or of those of a class.
+/// The quota resources of PersistentVolumeClaims, in total or per storage class.
 const OF_CLAIMS: [&str; 2] = ["persistentvolumeclaims", "requests.storage"];
 
-/// Between the name of a class and what its claims count for.
+/// The separator between a storage class name and the resource.
 const CLASS_SUFFIX: &str = ".storageclass.storage.k8s.io/";
 
-/// After the name of a class of devices.
+/// The suffix after a device class name.
 const DEVICES: &str = ".deviceclass.resource.k8s.io/devices";
 
-/// Before the name of a class of devices, where it stands for the resource that the class is. Pods that ask for that one get a claim, which
-/// is counted.
+/// The prefix of a device class's implicit extended resource. A pod that requests it gets a ResourceClaim, which is
+/// what is counted.
 const DEVICES_AS_RESOURCE: &str = "requests.deviceclass.resource.kubernetes.io/";
 
-/// What a claim of all devices counts for: it can have no more.
+/// The usage of a request with `allocationMode: All`: the most devices that a claim can have.
 const DEVICES_MAX: usize = 32;
 
 const OF_SERVICES: &[&str] = &["services", "services.loadbalancers", "services.nodeports"];
 
-/// Kinds that are counted under their plain name too.
+/// Kinds that are also counted under their plural name, without `count/`.
 const COUNTED_BY_NAME: [&Kind; 4] = [&CONFIG_MAP, &REPLICATION_CONTROLLER, &RESOURCE_QUOTA, &SECRET];
 
-/// Kinds that no quota holds back: news must get through.
+/// Resources exempt from quota, so that Events can always be recorded.
 const NEVER_COUNTED: [&str; 1] = ["events"];
 
-/// Whether objects of a kind can count for a resource.
+/// Returns whether objects of a kind can count toward a quota resource.
 #[must_use]
 pub fn tracks(kind: &Kind, resource: &str) -> bool {
     if NEVER_COUNTED.contains(&kind.plural) {
@@ -107,7 +106,7 @@ fn is_extended(resource: &str) -> bool {
     asked.unwrap_or(resource).starts_with("hugepages-") || asked.is_some_and(|name| !native(name))
 }
 
-/// What an object counts for at a time.
+/// Returns an object's quota usage at the time `now`.
 #[must_use]
 pub fn usage(kind: &Kind, object: &Value, now: Timestamp) -> Amounts {
     let mut used = Amounts::from([(format!("count/{}", kind.group_resource()), number(1))]);
@@ -130,7 +129,8 @@ fn number(count: usize) -> Quantity {
     Quantity::from_nanos(nanos, Format::DecimalSi)
 }
 
-/// When a pod stops to count: it has ended, or should have. `None`: not as far as is known.
+/// Returns when a pod stops counting toward quota: once it has terminated or its deletion grace period is over. Returns
+/// `None` if that time is not known yet.
 #[must_use]
 pub fn ends(pod: &Value) -> Option<Timestamp> {
     if ["Succeeded", "Failed"].contains(&text(pod, "/status/phase")) {
@@ -148,7 +148,7 @@ fn of_pod(pod: &Value, used: &mut Amounts) {
     compute(requests.into_iter(), limits.into_iter(), used);
 }
 
-/// What requests and limits count for, by the names that quotas have for them.
+/// Adds requests and limits under their quota resource names.
 fn compute<'a>(
     requests: impl Iterator<Item = (&'a str, Quantity)>,
     limits: impl Iterator<Item = (&'a str, Quantity)>,
@@ -167,7 +167,7 @@ fn compute<'a>(
     used.extend(counted.map(|(name, amount)| (format!("limits.{name}"), amount)));
 }
 
-/// For one, and what it asks for; once more for its class.
+/// Adds a claim's count and storage request, both in total and for its storage class.
 fn of_claim(claim: &Value, used: &mut Amounts) {
     let class = fit::class(claim).unwrap_or_default();
     let counts = [Some(number(1)), asked(claim)];
@@ -179,7 +179,7 @@ fn of_claim(claim: &Value, used: &mut Amounts) {
     }
 }
 
-/// Whole bytes that a claim asks for, or has been given while it asked for more.
+/// Returns the larger of a claim's requested and allocated storage, in whole bytes.
 fn asked(claim: &Value) -> Option<Quantity> {
     let amount = |pointer| Quantity::from_json(claim.pointer(pointer)?).ok();
     let request = amount("/spec/resources/requests/storage")?;
@@ -190,7 +190,7 @@ fn asked(claim: &Value) -> Option<Quantity> {
     })
 }
 
-/// Devices by class; of alternatives the most that may be given of each.
+/// Adds the number of devices per class. Among subrequests, the largest count for each class is used.
 fn of_device_claim(claim: &Value, used: &mut Amounts) {
     let count = |wish: &Value| match text(wish, "/allocationMode") {
         "All" => DEVICES_MAX,
@@ -227,11 +227,11 @@ fn of_service(service: &Value, used: &mut Amounts) {
     }
 }
 
-/// The quota with one more object counted, or an object that changed; `None` where it counts nothing of it. `old` is what
-/// the object was.
+/// Charges a created or updated object to a quota and returns the updated quota, or `None` if its usage does not grow.
+/// `old` is the stored object.
 ///
 /// # Errors
-/// Why the object may not be written, as clients are told.
+/// Returns a message for the client if the write is not allowed.
 pub fn charge(
     quota: &Value,
     kind: &Kind,
@@ -240,7 +240,7 @@ pub fn charge(
     now: Timestamp,
 ) -> Result<Option<Value>, String> {
     let hard = amounts_at(quota, "/status/hard");
-    // Before its controller has seen it, a quota is held to what it is to be.
+    // Until the controller has filled in the status, use the resources in the spec.
     let named = if hard.is_empty() { amounts_at(quota, "/spec/hard") } else { hard.clone() };
     let tracked: BTreeSet<&str> = named.keys().map(String::as_str).filter(|name| tracks(kind, name)).collect();
     if tracked.is_empty() || !in_scope(quota, kind, new) {
@@ -267,7 +267,7 @@ fn amounts_at(quota: &Value, pointer: &str) -> Amounts {
         .collect()
 }
 
-/// Every container must say how much it wants of what is counted, unless the pod says it as a whole.
+/// Checks that every container specifies the tracked resources, unless the pod has pod-level resources.
 fn all_name(pod: &Value, tracked: &BTreeSet<&str>) -> Result<(), String> {
     if amounts::asks_as_a_whole(pod.get("spec").unwrap_or(&Value::Null)) {
         return Ok(());
@@ -294,7 +294,7 @@ fn all_name(pod: &Value, tracked: &BTreeSet<&str>) -> Result<(), String> {
     }
 }
 
-/// What is used more than before, of what is limited.
+/// Returns the increase in usage of the limited resources.
 fn difference(now: Amounts, before: &Amounts, hard: &Amounts) -> Amounts {
     let more = now.into_iter().filter(|(name, _)| hard.contains_key(name)).map(|(name, amount)| {
         let amount = before.get(&name).map_or(amount.clone(), |before| amount.minus(before));
@@ -326,7 +326,7 @@ fn counted(quota: &Value, mut used: Amounts, more: &Amounts) -> Value {
     quota
 }
 
-/// As a status has them.
+/// Converts amounts to the JSON of a quota status.
 #[must_use]
 pub fn to_json(amounts: &Amounts) -> Value {
     let fields: Map<String, Value> =

@@ -1,8 +1,7 @@
-//! What is known of one place in an object: its shape and how it merges. A thin, copyable view of the type facts
-//! that strategic merge, managed fields and apply walk down beside a value.
+//! A cursor into a type's schema, giving the shape and merge behavior at one position of an object.
 //!
-//! Main type: [`Node`]. Spec: <https://kubernetes.io/docs/reference/using-api/server-side-apply/#merge-strategy>.
-//! Leaves out: checking values ([`crate::strict`]); schemas of custom resources.
+//! Strategic merge, managed fields and apply walk a [`Node`] alongside a value. [`crate::strict`] checks the values
+//! themselves. See <https://kubernetes.io/docs/reference/using-api/server-side-apply/#merge-strategy>.
 
 use std::sync::LazyLock;
 
@@ -10,41 +9,41 @@ use serde_json::{Map, Value};
 
 use crate::facts::{Field, ListKind, Patch, Shape, Type};
 
-/// What is known of a place in an object.
+/// The schema at one position in an object.
 #[derive(Clone, Copy, Debug)]
 pub struct Node {
-    /// What is there.
+    /// The structure of the value.
     pub kind: Kind,
-    /// How strategic merge treats it.
+    /// How strategic merge patch treats the value.
     pub patch: Patch,
 }
 
-/// What a place holds, as merging sees it.
+/// The structure of a value, for merging.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
-    /// Owned and replaced as a whole: scalars, atomic lists and objects, free JSON.
+    /// Owned and replaced as a whole: scalars, atomic lists and objects, and arbitrary JSON.
     Leaf(Option<Shape>),
-    /// An object whose fields are known.
+    /// An object with declared fields.
     Object(&'static Type),
-    /// An object with free keys.
+    /// A map with arbitrary keys.
     Map(Shape),
-    /// A list of scalars, each at most once.
+    /// A set of unique scalars.
     Set(Shape),
-    /// A list of objects told apart by these fields.
+    /// A list of objects identified by these key fields.
     Keyed(Shape, &'static [&'static str]),
 }
 
 impl Node {
-    /// An object of a built-in type.
+    /// Returns the root node of a type.
     #[must_use]
     pub fn root(ty: &'static Type) -> Self {
         Self { kind: Kind::Object(ty), patch: Patch::default() }
     }
 
-    /// A place of which nothing is known.
+    /// A position without a schema.
     pub const UNKNOWN: Self = Self { kind: Kind::Leaf(None), patch: Patch { strategy: None, merge_key: None } };
 
-    /// What is known of a field or map entry.
+    /// Returns the node of a field or map entry.
     #[must_use]
     pub fn child(self, name: &str) -> Self {
         match self.kind {
@@ -55,7 +54,7 @@ impl Node {
         }
     }
 
-    /// What is known of the items of a list, or of the entries of a map.
+    /// Returns the node of a list's items or a map's values.
     #[must_use]
     pub fn item(self) -> Self {
         match self.kind {
@@ -65,7 +64,7 @@ impl Node {
         }
     }
 
-    /// The type of the object at this place.
+    /// Returns the object type at this position, if any.
     #[must_use]
     pub fn ty(self) -> Option<&'static Type> {
         match self.kind {
@@ -75,13 +74,14 @@ impl Node {
         }
     }
 
-    /// Whether a field of this name is declared here, rather than a free key.
+    /// Returns whether `name` is a declared field rather than a map key.
     #[must_use]
     pub fn declares(self, name: &str) -> bool {
         matches!(self.kind, Kind::Object(ty) if ty.field(name).is_some())
     }
 
-    /// What upstream's type has in this field where nobody wrote it: whoever fills it does not add it.
+    /// Returns the implicit value that upstream's Go type has in an unset field. Setting such a field does not count as
+    /// adding it.
     #[must_use]
     pub fn unwritten(self, name: &str) -> Option<&'static Value> {
         static EMPTY: LazyLock<Value> = LazyLock::new(|| Value::Object(Map::new()));

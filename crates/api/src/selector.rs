@@ -1,9 +1,8 @@
-//! Selectors: which objects a LIST, a watch or a controller means.
+//! Label selectors ([`Labels`]) and field selectors ([`Fields`]).
 //!
-//! Main types: [`Labels`] and [`Fields`]. Spec:
-//! <https://kubernetes.io/docs/concepts/overview/working-with-objects/labels/#label-selectors>,
+//! `Gt` and `Lt` are supported only in the string form, as `>` and `<`. See
+//! <https://kubernetes.io/docs/concepts/overview/working-with-objects/labels/#label-selectors> and
 //! <https://kubernetes.io/docs/concepts/overview/working-with-objects/field-selectors/>.
-//! Leaves out: `Gt` and `Lt` of node affinity beyond the string form that upstream accepts as `>` and `<`.
 
 use std::fmt;
 
@@ -19,7 +18,7 @@ mod parse;
 
 pub use fields::{FieldRequirement, Fields, escape};
 
-/// Why a selector was refused; the words are those that clients get in a 400.
+/// An invalid selector. The message is returned to clients in a 400.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct SelectorError(pub String);
@@ -27,34 +26,34 @@ pub struct SelectorError(pub String);
 /// How a requirement relates a label to its values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operator {
-    /// The label is one of these.
+    /// The label has one of the values.
     In,
-    /// The label is none of these, or absent.
+    /// The label has none of the values, or is absent.
     NotIn,
     /// `=`.
     Equals,
     /// `==`.
     DoubleEquals,
-    /// The label is not this, or absent.
+    /// The label has another value, or is absent.
     NotEquals,
-    /// The label is there.
+    /// The label is present.
     Exists,
-    /// The label is not there.
+    /// The label is absent.
     DoesNotExist,
-    /// The label is an integer above this.
+    /// The label is an integer greater than the value.
     GreaterThan,
-    /// The label is an integer below this.
+    /// The label is an integer less than the value.
     LessThan,
 }
 
-/// One condition on one label.
+/// A requirement on one label.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Requirement {
     /// The label's key.
     pub key: String,
-    /// How it relates to the values.
+    /// The operator.
     pub operator: Operator,
-    /// As many as the operator wants. Sorted, because matching uses a binary search.
+    /// The operands. Sorted, because matching uses a binary search.
     pub values: Vec<String>,
 }
 
@@ -66,10 +65,10 @@ pub struct Labels {
 }
 
 impl Requirement {
-    /// A checked requirement.
+    /// Creates a validated requirement.
     ///
     /// # Errors
-    /// A malformed key or value, or a wrong number of values.
+    /// Fails if the key or a value is malformed, or the number of values is wrong for the operator.
     pub fn new(key: &str, operator: Operator, mut values: Vec<String>) -> Result<Self, SelectorError> {
         let (mut errors, path) = (Errors::new(), Path::new("values"));
         let messages = names::qualified_name(key);
@@ -97,13 +96,13 @@ impl Requirement {
         }
     }
 
-    /// Whether an object with these labels, sorted by key, meets it. Allocates nothing.
+    /// Returns whether labels, which must be sorted by key, match. Does not allocate.
     pub fn matches<K: AsRef<str>, V: AsRef<str>>(&self, labels: &[(K, V)]) -> bool {
         let found = labels.binary_search_by(|(key, _)| key.as_ref().cmp(&self.key));
         self.holds(found.ok().map(|index| labels[index].1.as_ref()))
     }
 
-    /// Whether a label with this value (`None`: absent) meets it.
+    /// Returns whether a label value matches. `None` is an absent label.
     #[must_use]
     pub fn holds(&self, value: Option<&str>) -> bool {
         match (self.operator, value) {
@@ -163,25 +162,25 @@ impl Labels {
         Self { requirements: Vec::new(), nothing: true }
     }
 
-    /// Reads the string form, as in `?labelSelector=`. The empty string selects everything.
+    /// Parses the string form, as in `?labelSelector=`. The empty string selects everything.
     ///
     /// # Errors
-    /// In upstream's words, for a 400.
+    /// Fails with upstream's message if the selector is invalid.
     pub fn parse(text: &str) -> Result<Self, SelectorError> {
         parse::labels(text).map(Self::of)
     }
 
-    /// All of these must hold.
+    /// Creates a selector from requirements, all of which must match.
     #[must_use]
     pub fn of(mut requirements: Vec<Requirement>) -> Self {
         requirements.sort_by(|a, b| a.key.cmp(&b.key));
         Self { requirements, nothing: false }
     }
 
-    /// Reads a LabelSelector object; null selects nothing, an empty one everything.
+    /// Parses a LabelSelector object. Null selects nothing, and an empty object selects everything.
     ///
     /// # Errors
-    /// In upstream's words.
+    /// Fails with upstream's message if the selector is invalid.
     pub fn from_object(selector: &Value) -> Result<Self, SelectorError> {
         let Some(selector) = selector.as_object() else { return Ok(Self::nothing()) };
         let mut requirements = Vec::new();
@@ -195,30 +194,30 @@ impl Labels {
         Ok(Self::of(requirements))
     }
 
-    /// Whether an object with these labels, sorted by key, is selected. Allocates nothing.
+    /// Returns whether labels, which must be sorted by key, match. Does not allocate.
     pub fn matches<K: AsRef<str>, V: AsRef<str>>(&self, labels: &[(K, V)]) -> bool {
         !self.nothing && self.requirements.iter().all(|requirement| requirement.matches(labels))
     }
 
-    /// Whether every object is selected.
+    /// Returns whether the selector matches every object.
     #[must_use]
     pub fn is_everything(&self) -> bool {
         !self.nothing && self.requirements.is_empty()
     }
 
-    /// Whether surely no object is selected.
+    /// Returns whether this is [`Self::nothing`]. Contradictory requirements are not detected.
     #[must_use]
     pub const fn is_nothing(&self) -> bool {
         self.nothing
     }
 
-    /// The conditions, sorted by key.
+    /// Returns the requirements, sorted by key.
     #[must_use]
     pub fn requirements(&self) -> &[Requirement] {
         &self.requirements
     }
 
-    /// The one value that a label must have, if the selector says so.
+    /// Returns the single value that the selector requires for a label, if any.
     #[must_use]
     pub fn exact(&self, key: &str) -> Option<&str> {
         let requirement = self.requirements.iter().find(|requirement| requirement.key == key)?;
@@ -229,10 +228,10 @@ impl Labels {
     }
 }
 
-/// Reads one of `matchExpressions`.
+/// Parses one entry of `matchExpressions`.
 ///
 /// # Errors
-/// In upstream's words.
+/// Fails with upstream's message if the entry is invalid.
 pub fn from_expression(expression: &Value) -> Result<Requirement, SelectorError> {
     let text = |field: &str| expression.get(field).and_then(Value::as_str).unwrap_or_default();
     let operator = match text("operator") {
@@ -247,7 +246,7 @@ pub fn from_expression(expression: &Value) -> Result<Requirement, SelectorError>
     Requirement::new(text("key"), operator, values)
 }
 
-/// Checks a LabelSelector object that is part of another object.
+/// Validates a LabelSelector embedded in another object.
 pub fn validate(selector: &Value, path: &Path<'_>, errors: &mut Errors) {
     let labels = selector.get("matchLabels").and_then(Value::as_object);
     crate::object_meta::check_labels(labels, &path.child("matchLabels"), errors);
@@ -266,7 +265,8 @@ fn validate_expression(expression: &Value, path: &Path<'_>, errors: &mut Errors)
     validate_label(expression, path, errors);
 }
 
-/// Whether the operator of a requirement, of labels or of fields, is known; if so, checks the number of its values.
+/// Returns whether the operator of a label or field requirement is known. If it is, also validates the number of
+/// values.
 pub fn validate_operator(requirement: &Value, path: &Path<'_>, errors: &mut Errors) -> bool {
     let path = path.child("values");
     let empty = requirement.get("values").and_then(Value::as_array).is_none_or(Vec::is_empty);
@@ -281,7 +281,7 @@ pub fn validate_operator(requirement: &Value, path: &Path<'_>, errors: &mut Erro
     true
 }
 
-/// Checks key and values of a requirement of labels.
+/// Validates the key and values of a label requirement.
 pub fn validate_label(requirement: &Value, path: &Path<'_>, errors: &mut Errors) {
     let key = requirement.get("key").and_then(Value::as_str).unwrap_or_default();
     names::qualified_name(key).into_iter().for_each(|message| errors.invalid(&path.child("key"), key, message));

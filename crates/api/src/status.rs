@@ -1,7 +1,7 @@
-//! `Status`: how the API says no. One constructor for each kind of refusal, worded as Kubernetes words it.
+//! The `Status` object that the API returns for errors, with one constructor per kind of error and upstream's messages.
 //!
-//! Main type: [`Status`]. Spec: <https://kubernetes.io/docs/reference/kubernetes-api/common-definitions/status/>.
-//! Leaves out: which internal error becomes which Status (`apiserver` decides).
+//! The API server maps its internal errors to these. See
+//! <https://kubernetes.io/docs/reference/kubernetes-api/common-definitions/status/>.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use crate::field::Errors;
 
 pub use crate::field::Cause;
 
-/// A `v1` Status object; in its JSON form what clients parse.
+/// A `v1` Status object.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Status {
@@ -22,15 +22,15 @@ pub struct Status {
     /// List metadata, always empty.
     #[serde(default)]
     pub metadata: Empty,
-    /// Whether it went well.
+    /// Whether the request succeeded.
     pub status: Outcome,
-    /// For people.
+    /// A human-readable message.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// For machines; empty on success.
+    /// A machine-readable reason; empty on success.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// More for machines.
+    /// Further machine-readable details.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub details: Option<Details>,
     /// The HTTP status code.
@@ -38,12 +38,12 @@ pub struct Status {
     pub code: u16,
 }
 
-/// Whether what was asked was done.
+/// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// It was.
+    /// The request succeeded.
     Success,
-    /// It was not.
+    /// The request failed.
     Failure,
 }
 
@@ -51,36 +51,36 @@ pub enum Outcome {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Empty {}
 
-/// What a [`Status`] is about.
+/// Details about the object and causes of a [`Status`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Details {
     /// Name of the object.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// Its API group.
+    /// The object's API group.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub group: String,
-    /// Its kind, or (as upstream has it) mostly its resource.
+    /// The object's kind or, as upstream in most cases, its resource name.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub kind: String,
-    /// Its UID.
+    /// The object's UID.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub uid: String,
-    /// What is wrong in detail.
+    /// The individual causes of the error.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub causes: Vec<Cause>,
-    /// When to try again, in seconds; 0 says nothing.
+    /// Seconds to wait before retrying; 0 if unspecified.
     #[serde(skip_serializing_if = "is_zero")]
     pub retry_after_seconds: u32,
 }
 
-/// A resource (or a kind) and its group, as messages name it: `pods`, `deployments.apps`.
+/// A group-qualified resource or kind, displayed as `pods` or `deployments.apps`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupResource<'a> {
     /// API group; empty for the core group.
     pub group: &'a str,
-    /// Plural resource name, or a kind where upstream says the kind.
+    /// The plural resource name, or the kind in messages where upstream uses the kind.
     pub resource: &'a str,
 }
 
@@ -94,7 +94,7 @@ impl fmt::Display for GroupResource<'_> {
 }
 
 impl<'a> GroupResource<'a> {
-    /// A resource of a group.
+    /// Creates a group-qualified resource.
     #[must_use]
     pub const fn new(group: &'a str, resource: &'a str) -> Self {
         Self { group, resource }
@@ -107,7 +107,7 @@ impl<'a> GroupResource<'a> {
 }
 
 impl Status {
-    /// A refusal. Prefer the constructors below, whose words clients know.
+    /// Creates an error status. Prefer the specific constructors, whose messages clients recognize.
     #[must_use]
     pub fn failure(code: u16, reason: &str, message: impl Into<String>, details: Option<Details>) -> Self {
         Self {
@@ -122,7 +122,7 @@ impl Status {
         }
     }
 
-    /// What a DELETE answers that has no object to show.
+    /// Creates the response to a DELETE that returns no object.
     #[must_use]
     pub fn success(details: Option<Details>) -> Self {
         Self { status: Outcome::Success, ..Self::failure(200, "", "", details) }
@@ -155,7 +155,7 @@ impl Status {
         Self::failure(409, "AlreadyExists", format!("{of} {name:?} {why}"), Some(details))
     }
 
-    /// 409: the object is not what the writer thinks.
+    /// 409: the write conflicts with the object's current state.
     #[must_use]
     pub fn conflict(of: GroupResource<'_>, name: &str, why: impl fmt::Display) -> Self {
         let message = format!("Operation cannot be fulfilled on {of} {name:?}: {why}");
@@ -169,13 +169,13 @@ impl Status {
         Self::conflict(of, name, why)
     }
 
-    /// 409: server-side apply met fields that others own.
+    /// 409: server-side apply would change fields that other managers own.
     #[must_use]
     pub fn apply_conflict(causes: Vec<Cause>, message: impl Into<String>) -> Self {
         Self::failure(409, "Conflict", message, Some(Details { causes, ..Details::default() }))
     }
 
-    /// 422: the object breaks its kind's rules. `of.resource` is the *kind*.
+    /// 422: the object failed validation. `of.resource` is the *kind*.
     #[must_use]
     pub fn invalid(of: GroupResource<'_>, name: &str, errors: &Errors) -> Self {
         let colon = if errors.is_empty() { String::new() } else { format!(": {errors}") };
@@ -183,13 +183,13 @@ impl Status {
         Self::failure(422, "Invalid", format!("{of} {name:?} is invalid{colon}"), Some(details))
     }
 
-    /// 400: the request makes no sense.
+    /// 400: the request is malformed.
     #[must_use]
     pub fn bad_request(message: impl Into<String>) -> Self {
         Self::failure(400, "BadRequest", message, None)
     }
 
-    /// 403: not allowed. An empty resource says no more than why.
+    /// 403: the request is not allowed. With an empty resource, the message has only the reason.
     #[must_use]
     pub fn forbidden(of: GroupResource<'_>, name: &str, why: impl fmt::Display) -> Self {
         let message = match (of.group, of.resource, name) {
@@ -200,38 +200,38 @@ impl Status {
         Self::failure(403, "Forbidden", message, Some(of.details(name)))
     }
 
-    /// 401: who are you?
+    /// 401: the request is not authenticated.
     #[must_use]
     pub fn unauthorized(why: &str) -> Self {
         Self::failure(401, "Unauthorized", if why.is_empty() { "not authorized" } else { why }, None)
     }
 
-    /// 405: the resource does not know this verb.
+    /// 405: the resource does not support this verb.
     #[must_use]
     pub fn method_not_supported(of: GroupResource<'_>, verb: &str) -> Self {
         let message = format!("{verb} is not supported on resources of kind {:?}", of.to_string());
         Self::failure(405, "MethodNotAllowed", message, Some(of.details("")))
     }
 
-    /// 410: the `resourceVersion` or continue token is past the window.
+    /// 410: the `resourceVersion` or continue token is too old.
     #[must_use]
     pub fn expired(message: impl Into<String>) -> Self {
         Self::failure(410, "Expired", message, None)
     }
 
-    /// 410, in the words a watch uses.
+    /// 410 with the reason `Gone`, for watches.
     #[must_use]
     pub fn gone(message: impl Into<String>) -> Self {
         Self::failure(410, "Gone", message, None)
     }
 
-    /// 429: too busy, or a budget says no; try again.
+    /// 429: the server is overloaded or a budget is exhausted; the client should retry.
     #[must_use]
     pub fn too_many_requests(message: impl Into<String>, retry_after_seconds: u32) -> Self {
         Self::failure(429, "TooManyRequests", message, retry_after(retry_after_seconds))
     }
 
-    /// 500 that a client may simply try again.
+    /// 500: a transient failure; the client may retry.
     #[must_use]
     pub fn server_timeout(of: GroupResource<'_>, operation: &str, retry_after_seconds: u32) -> Self {
         let message =
@@ -240,13 +240,13 @@ impl Status {
         Self::failure(500, "ServerTimeout", message, Some(details))
     }
 
-    /// 504: no answer in time; what was asked may still happen.
+    /// 504: the request timed out, but may still take effect.
     #[must_use]
     pub fn timeout(message: &str, retry_after_seconds: u32) -> Self {
         Self::failure(504, "Timeout", format!("Timeout: {message}"), retry_after(retry_after_seconds))
     }
 
-    /// 500: our fault.
+    /// 500: an internal server error.
     #[must_use]
     pub fn internal_error(why: impl fmt::Display) -> Self {
         let causes = vec![Cause { message: why.to_string(), ..Cause::default() }];
@@ -261,7 +261,7 @@ impl Status {
         Self::failure(413, "RequestEntityTooLarge", message, None)
     }
 
-    /// 415: the body's media type is none of these.
+    /// 415: the body's media type is not one of `accepted`.
     #[must_use]
     pub fn unsupported_media_type(accepted: &[&str]) -> Self {
         let known = accepted.join(", ");
@@ -270,20 +270,20 @@ impl Status {
         Self::failure(415, "UnsupportedMediaType", message, None)
     }
 
-    /// 406: the client wants none of these media types.
+    /// 406: the client accepts none of the supported media types.
     #[must_use]
     pub fn not_acceptable(accepted: &[&str]) -> Self {
         let message = format!("only the following media types are accepted: {}", accepted.join(", "));
         Self::failure(406, "NotAcceptable", message, None)
     }
 
-    /// 503: cannot serve now. Clients obey a Retry-After header beside it.
+    /// 503: the service is temporarily unavailable. Clients honor an accompanying Retry-After header.
     #[must_use]
     pub fn service_unavailable(message: impl Into<String>) -> Self {
         Self::failure(503, "ServiceUnavailable", message, None)
     }
 
-    /// What the Retry-After header is to say, in seconds.
+    /// Returns the value for the Retry-After header, in seconds.
     #[must_use]
     pub fn retry_after_seconds(&self) -> Option<u32> {
         self.details.as_ref().map(|details| details.retry_after_seconds).filter(|seconds| *seconds > 0)
@@ -302,7 +302,7 @@ fn retry_after(retry_after_seconds: u32) -> Option<Details> {
     Some(Details { retry_after_seconds, ..Details::default() })
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks for a reference")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires a reference")]
 fn is_zero(value: &u32) -> bool {
     *value == 0
 }
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_worded_as_kubernetes_words_them() {
+    fn messages_match_upstream() {
         check(&Status::not_found(DEPLOYMENTS, "web"), 404, "NotFound", r#"deployments.apps "web" not found"#);
         check(&Status::already_exists(PODS, "a"), 409, "AlreadyExists", r#"pods "a" already exists"#);
         let modified = r#"Operation cannot be fulfilled on pods "a": the object has been modified; please apply your changes to the latest version and try again"#;
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_object_lists_its_causes() {
+    fn invalid_lists_its_causes() {
         let mut errors = Errors::new();
         errors.required(&Path::new("metadata").child("name"), "name or generateName is required");
         let status = Status::invalid(GroupResource::new("apps", "Deployment"), "", &errors);

@@ -1,8 +1,8 @@
-//! Strategic merge patch: a merge patch that knows which lists merge, by which key.
+//! Strategic merge patch: a merge patch that merges lists by their schema's merge keys.
 //!
-//! Main function: [`merge`]. Spec: the
-//! [contributors' description](https://github.com/kubernetes/community/blob/master/contributors/devel/sig-api-machinery/strategic-merge-patch.md).
-//! Leaves out: making patches (clients do), custom resources (upstream refuses them with 415).
+//! This module only applies patches. As upstream, custom resources do not support them (415). See the
+//! [contributor
+//! documentation](https://github.com/kubernetes/community/blob/master/contributors/devel/sig-api-machinery/strategic-merge-patch.md).
 
 use std::collections::{HashMap, HashSet};
 
@@ -39,7 +39,7 @@ pub enum StrategicError {
     /// The patch merges into the same large items too often: 413.
     #[error(transparent)]
     TooCostly(#[from] OverBudget),
-    /// Upstream answers 500 with this text.
+    /// Any other error: 500 with this message, as upstream.
     #[error("{0}")]
     Other(String),
 }
@@ -48,10 +48,10 @@ const BAD_RETAIN: StrategicError = StrategicError::Directive("invalid patch form
 const BAD_DELETE: StrategicError = StrategicError::Directive("invalid patch format of primitive list");
 const BAD_ORDER: StrategicError = StrategicError::Directive("invalid patch format of setElementOrder list");
 
-/// The object with the patch merged in. Depth is bounded by the parser that read the patch.
+/// Applies a patch and returns the result. The parser bounds the recursion depth.
 ///
 /// # Errors
-/// Malformed directives, and list items without their merge key.
+/// Fails on malformed directives and on list items without their merge key.
 pub fn merge(original: Object, patch: Object, ty: &'static Type) -> Result<Object, StrategicError> {
     merge_object(original, patch, Node::root(ty), &mut Budget::new())
 }
@@ -85,7 +85,7 @@ fn merge_object(
     Ok(original)
 }
 
-/// The field that a directive such as `$setElementOrder/containers` is about.
+/// Returns the field that a directive such as `$setElementOrder/containers` applies to.
 fn directed<'a>(key: &'a str, prefix: &str, error: StrategicError) -> Result<&'a str, StrategicError> {
     key.strip_prefix(prefix).and_then(|rest| rest.strip_prefix('/')).ok_or(error)
 }
@@ -147,7 +147,7 @@ fn delete_from(original: &mut Object, field: &str, gone: &Value) -> Result<(), S
     Ok(())
 }
 
-/// Merges a list whose order the patch gives.
+/// Merges a list that has a `$setElementOrder` directive.
 fn merge_ordered(
     original: &mut Object,
     patch: &mut Object,
@@ -183,7 +183,7 @@ fn take_list(map: &mut Object, field: &str) -> Result<Option<Vec<Value>>, Strate
     }
 }
 
-/// The items that a patch keeps must stand in the order it gives.
+/// Checks that the patch's items, except directives, follow the given order.
 fn check_order(patch: &[Value], order: &[Value], key: Option<&str>) -> Result<(), StrategicError> {
     let mut rest = order.iter();
     for item in patch.iter().filter(|item| item.get(PATCH).is_none()) {
@@ -265,7 +265,7 @@ fn positions(items: &[Value], key: Option<&str>) -> Positions {
     items.iter().enumerate().rev().filter_map(|(at, item)| Some((identity(item, key).ok()?.clone(), at))).collect()
 }
 
-/// Carries out `$patch: delete` and `$patch: replace` items; returns what is left of the list and of the patch.
+/// Applies `$patch: delete` and `$patch: replace` items, and returns the rest of the list and of the patch.
 fn apply_directives(
     mut original: Vec<Value>,
     patch: Vec<Value>,
@@ -291,7 +291,7 @@ fn apply_directives(
     Ok(if replace { (rest, Vec::new()) } else { (original, rest) })
 }
 
-/// Items that the order names stand in that order; the others keep their places among the live ones.
+/// Sorts the items named in `order` into that order. Other items keep their positions relative to the live list.
 fn arrange(
     items: Vec<Value>,
     order: &Positions,
@@ -323,7 +323,7 @@ fn arrange(
     Ok(arranged)
 }
 
-/// What tells an item from its neighbours: itself, or its merge key.
+/// Returns what identifies a list item: its merge key, or the item itself.
 fn identity<'a>(item: &'a Value, key: Option<&str>) -> Result<&'a Value, StrategicError> {
     bounds::count_read();
     let Some(key) = key else { return Ok(item) };
@@ -332,7 +332,7 @@ fn identity<'a>(item: &'a Value, key: Option<&str>) -> Result<&'a Value, Strateg
         .ok_or_else(|| StrategicError::Other(format!("map: {} does not contain declared merge key: {key}", print(map))))
 }
 
-/// A value from the patch that meets nothing in the object: without nulls and directives.
+/// Removes nulls and directives from a patch value that has no counterpart in the object.
 fn cleaned(value: Value) -> Option<Value> {
     match value {
         Value::Object(map) if map.contains_key(PATCH) => None,
@@ -345,7 +345,7 @@ fn cleaned(value: Value) -> Option<Value> {
     }
 }
 
-/// As Go prints a map.
+/// Formats a map as Go does.
 fn print(map: &Object) -> String {
     let entries: Vec<String> = map.iter().map(|(key, value)| format!("{key}:{}", print_value(value))).collect();
     format!("map[{}]", entries.join(" "))

@@ -1,11 +1,12 @@
-//! Decoding: bytes to an object of a built-in type, as a Go server would take them in.
+//! Decodes JSON into an object of a built-in type, as a Go API server would.
 //!
-//! Refuses wrong types, drops (and names) unknown and duplicate fields, and leaves out what a Go round trip leaves
-//! out: nulls, and empty strings, lists and maps that nobody requires, and some zeros (as [`crate::protobuf`] does). Who
-//! writes an object back by a Go client thus changes nothing. Main function: [`decode`]. Spec:
+//! Decoding rejects wrong types, and drops and reports unknown and duplicate fields. It also omits what a Go round trip
+//! omits: nulls, empty optional strings, lists and maps, and some zeros (as in [`crate::protobuf`]). A Go client that
+//! writes an object back therefore changes nothing. Most zeros are kept, because the schemas do not record which Go
+//! fields are pointers.
+//!
+//! Defaults are in [`crate::default`]. See
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#field-validation>.
-//! Leaves out: defaults ([`crate::default`]), what values mean, zeros of most kinds (facts do not say which fields are
-//! pointers in Go).
 
 use serde_json::{Map, Value};
 
@@ -21,23 +22,23 @@ mod read;
 pub(crate) use read::unknown;
 pub use read::{in_order, parse};
 
-/// Complaints of one object that are kept; upstream's bound.
+/// Maximum number of field warnings for one object, as upstream.
 pub const COMPLAINTS_MAX: usize = 100;
 
-/// What to do about unknown and duplicate fields.
+/// How to handle unknown and duplicate fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
-    /// Refuse.
+    /// Reject the object.
     Strict,
-    /// Drop, and warn. The default.
+    /// Drop the fields and warn. This is the default.
     #[default]
     Warn,
-    /// Drop.
+    /// Drop the fields silently.
     Ignore,
 }
 
 impl Mode {
-    /// The mode of `?fieldValidation=`; `None` for an unknown word.
+    /// Parses the value of `?fieldValidation=`. Returns `None` if it is unknown.
     #[must_use]
     pub fn of(word: &str) -> Option<Self> {
         match word {
@@ -49,10 +50,10 @@ impl Mode {
     }
 }
 
-/// Why bytes are no object. The words are upstream's where clients could depend on them.
+/// An error from decoding an object. Messages match upstream where clients could depend on them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// They are no JSON.
+    /// The input is not valid JSON.
     #[error("{0}")]
     Syntax(String),
     /// A value has the wrong type.
@@ -64,17 +65,17 @@ pub enum DecodeError {
 }
 
 impl DecodeError {
-    /// The 400 for a body meant to be a `kind` of `version`.
+    /// Builds the 400 status for a body that should have been this `kind` and `version`.
     #[must_use]
     pub fn status(&self, version: &str, kind: &str) -> Status {
         Status::bad_request(format!("{kind} in version {version:?} cannot be handled as a {kind}: {self}"))
     }
 }
 
-/// Reads an object of this type (`None`: any JSON object). Returns it and the warnings to send.
+/// Decodes an object of type `ty`, or any JSON object for `None`. Returns it with the warnings for the client.
 ///
 /// # Errors
-/// No JSON, nested too deep, a wrong type; in strict mode unknown and duplicate fields.
+/// Fails on invalid JSON, excessive nesting or a wrong type, and in strict mode on unknown or duplicate fields.
 pub fn decode(bytes: &[u8], ty: Option<&'static Type>, mode: Mode) -> Result<(Value, Vec<String>), DecodeError> {
     let (mut value, duplicate) = parse(bytes)?;
     let unknown = conform(&mut value, ty)?;
@@ -86,10 +87,10 @@ pub fn decode(bytes: &[u8], ty: Option<&'static Type>, mode: Mode) -> Result<(Va
     }
 }
 
-/// Makes a value what a Go round trip makes of it. Returns `unknown field "x"` for each field dropped.
+/// Normalizes a value as a Go round trip would. Returns an `unknown field "x"` warning for each dropped field.
 ///
 /// # Errors
-/// A wrong type.
+/// Fails if a value has the wrong type.
 pub fn conform(value: &mut Value, ty: Option<&'static Type>) -> Result<Vec<String>, DecodeError> {
     let mut walk = Walk { path: Vec::new(), owner: String::new(), complaints: Vec::new() };
     match (ty, &mut *value) {
@@ -104,10 +105,10 @@ pub fn conform(value: &mut Value, ty: Option<&'static Type>) -> Result<Vec<Strin
     Ok(walk.complaints)
 }
 
-/// As [`conform`], of a part of an object at this path. Nothing is no object, and stays.
+/// Like [`conform`], for the part of an object at `path`. A value that is not an object is left unchanged.
 ///
 /// # Errors
-/// A wrong type.
+/// Fails if a value has the wrong type.
 pub(crate) fn conform_within(
     value: &mut Value,
     ty: Option<&'static Type>,
@@ -121,7 +122,7 @@ pub(crate) fn conform_within(
     Ok(walk.complaints)
 }
 
-/// Where the walk is. `path` has list places as `[0]`; `owner` is the struct around.
+/// The state of the traversal. `path` has list indexes as `[0]`, and `owner` is the enclosing struct's name.
 struct Walk {
     path: Vec<String>,
     owner: String,
@@ -263,7 +264,7 @@ fn zero(shape: Shape) -> Value {
     }
 }
 
-/// Times are kept in UTC, at the precision of their kind.
+/// Normalizes a timestamp to UTC, at the precision of its type.
 fn time(text: &str, shape: Shape) -> Result<String, DecodeError> {
     const LAYOUT: &str = "2006-01-02T15:04:05Z07:00";
     match meta::parse_time(text) {
@@ -301,7 +302,7 @@ fn short_name(ty: &Type) -> &'static str {
     ty.name.rsplit('.').next().unwrap_or(ty.name)
 }
 
-/// `v1.Pod`.
+/// Returns a type's Go name, such as `v1.Pod`.
 fn go_name(ty: &'static Type) -> String {
     let mut words = ty.name.rsplit('.');
     let (name, package) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());

@@ -1,8 +1,9 @@
-//! YAML as Kubernetes reads it: version 1.1, by the rules of the parser behind `sigs.k8s.io/yaml`.
+//! Parses YAML 1.1 as Kubernetes does with `sigs.k8s.io/yaml`.
 //!
-//! Main function: [`parse`]. Of several documents the first one counts, of a key that occurs twice the last value. An alias is a copy,
-//! within bounds. Spec: <https://yaml.org/spec/1.1/>, merge keys: <https://yaml.org/type/merge.html>.
-//! One rule is kinder than upstream's: an unquoted `y` or `n` is the letter where the type wants a string, which upstream refuses.
+//! Only the first document is read, and the last value of a duplicate key wins. Aliases are expanded, within limits.
+//! One rule is more lenient than upstream's: an unquoted `y` or `n` is a string where the schema expects a string.
+//!
+//! See <https://yaml.org/spec/1.1/> and, for merge keys, <https://yaml.org/type/merge.html>.
 
 use serde_json::{Map, Value};
 
@@ -17,20 +18,20 @@ mod tree;
 
 use tree::{Node, Tree};
 
-/// Deepest nesting read, aliases followed; as of JSON.
+/// Maximum nesting depth after alias expansion, the same as for JSON.
 const DEPTH_MAX: usize = 100;
 
-/// Nodes that aliases may add: far more than an object that can be stored has, and made in milliseconds.
+/// Maximum number of nodes added by aliases. This is far more than a storable object has, yet takes only milliseconds.
 const COPIED_NODES_MAX: usize = 100_000;
 
-/// Bytes of text that aliases may add: as many as a body may have.
+/// Maximum bytes of text added by aliases, the same as the request body limit.
 const COPIED_BYTES_MAX: usize = 3 << 20;
 
-/// Reads the first document as JSON. The second part tells of keys that occur again: `line 3: key "x" already set in map`.
-/// `ty` is what it is to be.
+/// Converts the first document to JSON. `ty` is the expected type. Also returns warnings about duplicate keys, such as
+/// `line 3: key "x" already set in map`.
 ///
 /// # Errors
-/// No YAML, nested too deep, an alias to nothing or to itself, or aliases that make too much of it.
+/// Fails on invalid YAML, excessive nesting, an unknown or recursive alias, or excessive alias expansion.
 pub fn parse(bytes: &[u8], ty: Option<&'static Type>) -> Result<(Value, Vec<String>), String> {
     let text = std::str::from_utf8(bytes).map_err(|error| format!("yaml: {error}"))?;
     let tree = Tree::read(text).map_err(|error| format!("yaml: {error}"))?;
@@ -42,12 +43,12 @@ pub fn parse(bytes: &[u8], ty: Option<&'static Type>) -> Result<(Value, Vec<Stri
     Ok((value, copy.duplicates))
 }
 
-/// What the type wants at a place.
+/// What the schema expects at a position.
 #[derive(Clone, Copy, Default)]
 struct Wanted {
-    /// Fields of this type.
+    /// An object of this type.
     ty: Option<&'static Type>,
-    /// Any number of these.
+    /// A list or map of these elements.
     element: Option<Shape>,
     /// A string.
     text: bool,
@@ -64,16 +65,16 @@ impl Wanted {
     }
 }
 
-/// A tree on its way to JSON.
+/// The state of converting a tree to JSON.
 struct Copy<'t> {
     tree: &'t Tree<'t>,
     duplicates: Vec<String>,
-    /// Aliases on the way to here.
+    /// The aliases currently being expanded.
     following: Vec<usize>,
     depth: usize,
-    /// Made by aliases.
+    /// Nodes added by aliases.
     nodes: usize,
-    /// Made by aliases.
+    /// Bytes added by aliases.
     bytes: usize,
 }
 
@@ -100,7 +101,7 @@ impl Copy<'_> {
         Ok(value)
     }
 
-    /// Bounds what is made.
+    /// Enforces the limits on depth and alias expansion.
     fn count(&mut self, at: usize) -> Result<(), String> {
         if self.depth > DEPTH_MAX {
             return Err("exceeded max depth".to_owned());
@@ -130,7 +131,7 @@ impl Copy<'_> {
         done
     }
 
-    /// Adds what a mapping says, in its order: what is merged after a key replaces it, as upstream has it.
+    /// Adds a mapping's entries in order. As upstream, a merge after a key overrides that key.
     fn fill(&mut self, map: &mut Map<String, Value>, at: usize, wanted: Wanted) -> Result<(), String> {
         let Node::Mapping(entries) = self.tree.node(at) else { return Err(WANT_MAP.to_owned()) };
         for (key, value) in entries {
@@ -149,7 +150,7 @@ impl Copy<'_> {
         Ok(())
     }
 
-    /// A mapping, an alias of one, or a list of these, of which the first ones count most.
+    /// Merges a mapping, an alias of one, or a list of these in which earlier items take precedence.
     fn merge(&mut self, map: &mut Map<String, Value>, at: usize, wanted: Wanted) -> Result<(), String> {
         match self.tree.node(at) {
             Node::Sequence(items) => items.iter().rev().try_for_each(|item| self.merge_one(map, *item, wanted)),
@@ -168,7 +169,7 @@ impl Copy<'_> {
         Ok(())
     }
 
-    /// A key as JSON has it, and as messages show it.
+    /// Returns a key as a JSON string and as it appears in messages.
     fn key(&mut self, at: usize) -> Result<(String, String), String> {
         match self.value(at, Wanted::default())? {
             Value::String(text) => {

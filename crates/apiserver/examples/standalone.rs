@@ -1,5 +1,7 @@
-//! One API server over memory, for trying things out: `cargo run -p apiserver --example standalone -- [DIR] [PORT]`.
-//! Writes a kubeconfig into DIR (default: a temporary directory) and serves on loopback until interrupted.
+//! A standalone API server with an in-memory store, for experiments: `cargo run -p apiserver --example standalone --
+//! [DIR] [PORT]`.
+//!
+//! Writes a kubeconfig to DIR (default: a temporary directory) and serves on loopback until interrupted.
 
 use std::{net::Ipv4Addr, path::PathBuf, sync::Arc, time::Duration};
 
@@ -50,7 +52,7 @@ async fn main() -> Result<()> {
     tracing_subscriber::fmt().with_env_filter(tracing_subscriber::EnvFilter::from_default_env()).init();
     let mut arguments = std::env::args().skip(1);
     let directory = arguments.next().map_or_else(|| std::env::temp_dir().join("mesh-standalone"), PathBuf::from);
-    let port: u16 = arguments.next().map_or(Ok(16443), |p| p.parse()).context("PORT is a number up to 65535")?;
+    let port: u16 = arguments.next().map_or(Ok(16443), |p| p.parse()).context("PORT must be a number up to 65535")?;
     std::fs::create_dir_all(&directory)?;
 
     let ca = Authority::new()?;

@@ -1,7 +1,9 @@
-//! Admission: rules that need more than the object itself. What was looked at becomes a guard of the write.
-//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/>
-//! (NamespaceLifecycle, NodeRestriction, TaintNodesByCondition, DefaultIngressClass, DefaultStorageClass, StorageObjectInUseProtection,
-//! PersistentVolumeClaimResize, PodSecurity; LimitRanger, ResourceQuota; the escalation check of RBAC objects).
+//! Admission checks that need more than the object itself. Objects that a check reads become preconditions of the
+//! write.
+//!
+//! Implements NamespaceLifecycle, NodeRestriction, TaintNodesByCondition, DefaultIngressClass, DefaultStorageClass,
+//! StorageObjectInUseProtection, PersistentVolumeClaimResize, PodSecurity, LimitRanger, ResourceQuota and the RBAC
+//! escalation check. See <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/>.
 
 use api::kinds::Kind;
 use serde_json::Value;
@@ -22,7 +24,8 @@ pub(crate) fn mutates(kind: &Kind) -> bool {
     hooks.any(|hook| matches!(hook, Hook::Mutate(of, _) if std::ptr::eq(*of, kind)))
 }
 
-/// Completes a new object, served form and defaulted, from what other objects say; what was read becomes guards.
+/// Mutates a new, defaulted object (in its served version) based on other objects. Returns preconditions on the objects
+/// it read.
 pub(crate) fn mutate(config: &Config, view: &View, kind: &Kind, object: &mut Value) -> Verdict {
     run(|hook| match hook {
         Hook::Mutate(of, mutate) if std::ptr::eq(*of, kind) => mutate(config, view, object),
@@ -30,10 +33,10 @@ pub(crate) fn mutate(config: &Config, view: &View, kind: &Kind, object: &mut Val
     })
 }
 
-/// May this be created?
+/// Runs validating admission for a create.
 ///
 /// # Errors
-/// 403 where not.
+/// 403 if the request is denied.
 pub fn create(shared: &ServerState, view: &View, request: &Request, object: &Value) -> Result<Vec<Guard>, ApiError> {
     run(|hook| match hook {
         Hook::Create(scope, validate) if scope.contains(request) => {
@@ -43,10 +46,10 @@ pub fn create(shared: &ServerState, view: &View, request: &Request, object: &Val
     })
 }
 
-/// May this be changed so?
+/// Runs validating admission for an update.
 ///
 /// # Errors
-/// 403 where not.
+/// 403 if the request is denied.
 pub fn update(
     shared: &ServerState,
     view: &View,
@@ -62,10 +65,10 @@ pub fn update(
     })
 }
 
-/// May this be deleted?
+/// Runs validating admission for a delete.
 ///
 /// # Errors
-/// 403 where not.
+/// 403 if the request is denied.
 pub fn delete(shared: &ServerState, view: &View, request: &Request, old: &Value) -> Result<Vec<Guard>, ApiError> {
     run(|hook| match hook {
         Hook::Delete(scope, validate) if scope.contains(request) => validate(&Context { shared, view, request }, old),

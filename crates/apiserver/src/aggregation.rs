@@ -1,8 +1,7 @@
-//! API groups that other servers answer for: which there are, what they offer, and whether they answer. Main type: [`Registry`]. A request for
-//! one goes on in [`crate::streams`]. Spec:
-//! <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/apiserver-aggregation/>.
+//! The aggregation layer: tracks which API groups are served by extension API servers, their discovery data and their
+//! availability. See <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/apiserver-aggregation/>.
 //!
-//! Each API server looks for itself and writes down what has changed: they agree but for moments.
+//! Each API server probes independently and writes only changes, so servers disagree only briefly.
 
 pub(crate) mod proxy;
 
@@ -28,10 +27,10 @@ use crate::{
     status::ApiError,
 };
 
-/// How long a server may take to tell what it offers.
+/// Timeout of a request to an extension server.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// As whom it is asked for that.
+/// The user and group for discovery requests.
 const LOOKS: (&str, &str) = ("system:kube-aggregator", "system:masters");
 
 impl Remote {
@@ -41,15 +40,15 @@ impl Remote {
         Outside::behind(text(&self.spec, "/service/namespace"), text(&self.spec, "/service/name"), port)
     }
 
-    /// As a `Host` header names it.
+    /// Returns the value for the `Host` header.
     pub(crate) fn host(&self) -> String {
         self.server().authority()
     }
 
-    /// Opens a connection on which it believes whom we name.
+    /// Connects with the front proxy certificate, so that the server trusts the identity headers.
     ///
     /// # Errors
-    /// Why there is none.
+    /// The reason that the connection failed.
     pub(crate) async fn connect(&self, shared: &ServerState) -> Result<Connection, String> {
         let identity = shared.front_proxy.load_full();
         let anybody = is_true(&self.spec, "/insecureSkipTLSVerify");
@@ -57,7 +56,7 @@ impl Remote {
         self.server().connect(shared, trust).await
     }
 
-    /// What it offers: its resources, and their OpenAPI.
+    /// Fetches the server's resource list and OpenAPI document.
     pub(crate) async fn look(&self, shared: &ServerState) -> Result<(Vec<Value>, Option<Arc<Document>>), String> {
         let path = format!("apis/{}/{}", self.group, self.version);
         let list = self.get(shared, &format!("/{path}")).await?;
@@ -66,10 +65,10 @@ impl Remote {
         Ok((items(&list, "/resources").to_vec(), document))
     }
 
-    /// Reads a path as somebody who may.
+    /// Sends a GET request on behalf of `user`.
     ///
     /// # Errors
-    /// What it says, or why it does not answer.
+    /// The server's error, or the reason that it is unreachable.
     pub(crate) async fn ask(&self, shared: &ServerState, user: &User, path: &str) -> Result<Value, ApiError> {
         let mut request = Request::get(path)
             .header(header::HOST, self.host())

@@ -1,8 +1,8 @@
-//! May he? RBAC and the node authorizer, on an index that follows the store. Main type: [`Rules`].
+//! Authorization with RBAC and the node authorizer, using indexes that are kept in sync with the store.
 //!
-//! What this node has is asked first. A refusal gets a second chance on the newest state, so that whoever was told of a
-//! grant, or of a pod bound to his node, may use it at once.
-//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/authorization/>.
+//! A request is first evaluated against local state. A denied request is evaluated again against the latest state, so a
+//! client can use a new grant, or a pod just bound to its node, as soon as it has observed it. See
+//! <https://kubernetes.io/docs/reference/access-authn-authz/authorization/>.
 
 use std::time::Duration;
 
@@ -23,11 +23,11 @@ use crate::{
     status::ApiError,
 };
 
-/// Longest that a refusal waits for the newest state.
+/// Maximum time that a denied request waits for the latest state.
 const SECOND_CHANCE: Duration = Duration::from_secs(1);
 
-/// Waits until the index holds all that is acknowledged. Tells whether it does: not for strangers, who have been told of
-/// nothing, nor without a quorum.
+/// Waits until the indexes reflect all acknowledged writes. Returns `false` without a quorum, and for anonymous users,
+/// who cannot have observed a write.
 pub(crate) async fn catch_up(shared: &ServerState, user: &User) -> bool {
     let newest = async {
         shared.storage.read(Freshness::Linearizable).await?;
@@ -37,10 +37,10 @@ pub(crate) async fn catch_up(shared: &ServerState, user: &User) -> bool {
     user.name != ANONYMOUS && matches!(timeout(SECOND_CHANCE, newest).await, Ok(Ok(())))
 }
 
-/// Asks whether a user may, and once more on the newest state where he may not.
+/// Runs an authorization check, and runs it again on the latest state if it fails.
 ///
 /// # Errors
-/// The last refusal.
+/// The last denial.
 pub(crate) async fn ask<T, E>(shared: &ServerState, user: &User, may: impl Fn(&Rules) -> Result<T, E>) -> Result<T, E> {
     match may(&shared.rules) {
         Err(_) if catch_up(shared, user).await => may(&shared.rules),
@@ -48,18 +48,18 @@ pub(crate) async fn ask<T, E>(shared: &ServerState, user: &User, may: impl Fn(&R
     }
 }
 
-/// May this request go on?
+/// Authorizes a resource request.
 ///
 /// # Errors
-/// 403 where not.
+/// 403 if the request is denied.
 pub(crate) async fn resource(shared: &ServerState, request: &Request) -> Result<(), ApiError> {
     self::target(shared, &request.user, request.verb, &request.target, &request.query).await
 }
 
-/// May this user do this to that?
+/// Authorizes `user` to perform `verb` on `target`.
 ///
 /// # Errors
-/// 403 where not.
+/// 403 if the request is denied.
 pub(crate) async fn target(
     shared: &ServerState,
     user: &User,
@@ -70,20 +70,20 @@ pub(crate) async fn target(
     ask(shared, user, |rules| rules.may(user, verb, target, query)).await
 }
 
-/// May this user touch this path?
+/// Authorizes a non-resource request.
 ///
 /// # Errors
-/// 403 where not.
+/// 403 if the request is denied.
 pub(crate) async fn path(shared: &ServerState, user: &User, verb: &str, path: &str) -> Result<(), ApiError> {
     let asked = Attributes::path(user, verb, path);
     let told = ask(shared, user, |rules| granted(rules.ask(&asked))).await;
     told.map_err(|_| ApiError::forbidden_path(&user.name, verb, path))
 }
 
-/// May this request go on, whatever it is about?
+/// Authorizes a resource or non-resource request.
 ///
 /// # Errors
-/// 403 where not.
+/// 403 if the request is denied.
 pub(crate) async fn request(shared: &ServerState, asked: &Attributes<'_>) -> Result<(), ApiError> {
     let told = ask(shared, asked.user, |rules| granted(rules.ask(asked))).await;
     told.map_err(|answer| match asked.is_resource {

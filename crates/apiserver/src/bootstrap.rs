@@ -1,7 +1,9 @@
-//! What every cluster holds: its namespaces, default roles, ServiceAccounts, classes of priority and storage, and the CAs for extension servers.
-//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/rbac/#default-roles-and-role-bindings>.
+//! Creates the objects that every cluster has: system namespaces, default roles, ServiceAccounts, priority and storage
+//! classes, and the CAs for extension servers. See
+//! <https://kubernetes.io/docs/reference/access-authn-authz/rbac/#default-roles-and-role-bindings>.
 //!
-//! Idempotent: every voter may run it at every start; what is there stays as it is, and of two at once one wins.
+//! Bootstrapping is idempotent, so every voter may run it on every start. Existing objects are kept, and concurrent
+//! runs are safe.
 
 use std::collections::HashMap;
 
@@ -34,27 +36,27 @@ use crate::{
     status::ApiError,
 };
 
-/// Rank of roles and bindings in namespaces: the last, see [`rank`].
+/// The [`rank`] of namespaced roles and bindings, which are created last.
 const NAMESPACED: usize = 3;
 
-/// Namespaces that are there from the start.
+/// The namespaces that every cluster starts with.
 pub const NAMESPACES: [&str; 4] = ["default", "kube-system", "kube-public", "kube-node-lease"];
 
-/// As whom an API server speaks for others.
+/// The identity with which the API server proxies requests to extension servers.
 pub const FRONT_PROXY_USER: &str = "front-proxy-client";
 
-/// Tells since when uses of tokens in Secrets are noted.
+/// The ConfigMap that records when tracking of legacy ServiceAccount tokens began.
 const TRACKING: &str = "kube-apiserver-legacy-service-account-token-tracking";
 
 impl ApiServer {
-    /// Creates what is missing.
+    /// Creates the default objects that are missing.
     ///
     /// # Errors
-    /// The first refusal other than that it is there already.
+    /// The first API error, except for conflicts with existing objects.
     pub async fn bootstrap(&self, client_ca_pem: &str) -> Result<(), ApiError> {
         let client = self.client().of(User::new("system:apiserver", &["system:masters"]), "mesh");
         let changes = missing_roles(&client).await?;
-        // Controllers act on namespaces and on roles that add up others: what lets them comes before.
+        // Controllers act on namespaces and aggregated roles, so create the controllers' permissions first.
         for rank in 0..NAMESPACED {
             carry_out_all(&client, &changes, rank).await?;
         }
@@ -82,7 +84,7 @@ impl ApiServer {
     }
 }
 
-/// Where extension servers find whom to believe: clients by their certificates, and this server when it speaks for others.
+/// Publishes the client CA and the front proxy CA, which extension servers use to authenticate requests.
 async fn publish_authorities(client: &Client, pem: &str, front_proxy: Option<&FrontProxy>) -> Result<(), ApiError> {
     const NAME: &str = "extension-apiserver-authentication";
     let mut data = json!({ "client-ca-file": pem });
@@ -102,7 +104,7 @@ async fn publish_authorities(client: &Client, pem: &str, front_proxy: Option<&Fr
     ensure(client, &CONFIG_MAP, "kube-system", NAME, object).await?;
     let mut object = client.get(&CONFIG_MAP, "kube-system", NAME).await?;
     let before = object.clone();
-    // Others may have added to it.
+    // Keep keys that others have added.
     data.as_object().into_iter().flatten().for_each(|(field, value)| object["data"][field] = value.clone());
     if object == before {
         return Ok(());
@@ -110,9 +112,9 @@ async fn publish_authorities(client: &Client, pem: &str, front_proxy: Option<&Fr
     client.update(&CONFIG_MAP, "", &object).await.map(drop)
 }
 
-/// The groups and versions that are built in, as others see who answers for them.
+/// Creates an APIService for each built-in group version.
 async fn api_services(client: &Client) -> Result<(), ApiError> {
-    // The server that answers for APIServices needs none itself.
+    // The APIService group itself does not need one.
     let groups = GROUPS.iter().filter(|group| group.name != API_SERVICE.group);
     let places = groups.flat_map(|group| {
         let versions = group.versions.iter().rev().zip(1..);
@@ -130,7 +132,7 @@ async fn api_services(client: &Client) -> Result<(), ApiError> {
     .map(drop)
 }
 
-/// Where requests wait when there are too many.
+/// Creates the default FlowSchemas and PriorityLevelConfigurations.
 async fn flows(client: &Client) -> Result<(), ApiError> {
     let levels = flow_control::defaults::levels().map(|level| (&PRIORITY_LEVEL_CONFIGURATION, level));
     let schemas = flow_control::defaults::schemas().map(|schema| (&FLOW_SCHEMA, schema));
@@ -142,7 +144,7 @@ async fn flows(client: &Client) -> Result<(), ApiError> {
     .map(drop)
 }
 
-/// The class of volumes that are folders of a node.
+/// Returns the StorageClass for volumes that are directories on a node.
 fn local_class() -> Value {
     json!({
         "metadata": {
@@ -152,8 +154,9 @@ fn local_class() -> Value {
     })
 }
 
-/// The class of Ingresses that the nodes serve themselves. Made once: who deletes it wants none. It is the default one only where nobody
-/// could have counted on having none: before there is another class, or any Ingress.
+/// Creates the IngressClass of the built-in ingress proxy. It is created only once, so deleting it is permanent. It
+/// becomes the default only if there is no other class and no Ingress yet, because existing ones may rely on the
+/// absence of a default.
 async fn ingress_class(client: &Client) -> Result<(), ApiError> {
     const MADE: &str = "mesh.dev/ingress-class";
     let system = client.get(&NAMESPACE, "", "kube-system").await?;
@@ -173,7 +176,7 @@ async fn ingress_class(client: &Client) -> Result<(), ApiError> {
     client.patch(&NAMESPACE, "", "kube-system", "", &made, PatchType::MergePatch).await.map(drop)
 }
 
-/// The object that tells the ranges of Services' addresses.
+/// Creates the default ServiceCIDR.
 async fn service_ranges(client: &Client, ranges: &[String]) -> Result<(), ApiError> {
     const NAME: &str = "kubernetes";
     let object = json!({ "metadata": { "name": NAME }, "spec": { "cidrs": ranges } });
@@ -192,7 +195,7 @@ async fn service_ranges(client: &Client, ranges: &[String]) -> Result<(), ApiErr
     }
 }
 
-/// What default roles and bindings are missing, or lack.
+/// Returns the changes needed to create or complete the default roles and bindings.
 async fn missing_roles(client: &Client) -> Result<Vec<Change>, ApiError> {
     let mut present = HashMap::new();
     for kind in [&rbac::CLUSTER_ROLE, &rbac::ROLE, &rbac::CLUSTER_ROLE_BINDING, &rbac::ROLE_BINDING] {
@@ -211,7 +214,7 @@ fn object_of(change: &Change) -> &Value {
     object
 }
 
-/// Place in their order: bindings, roles, roles that add up others, then what is in a namespace.
+/// Returns the creation order: bindings, roles, aggregated roles, then namespaced objects.
 fn rank(change: &Change) -> usize {
     let object = object_of(change);
     match (meta::namespace(object).is_empty(), object.get("roleRef"), object.get("aggregationRule")) {
@@ -224,7 +227,7 @@ fn rank(change: &Change) -> usize {
 
 async fn carry_out_all(client: &Client, changes: &[Change], wanted: usize) -> Result<(), ApiError> {
     let ranked = changes.iter().filter(|change| rank(change) == wanted);
-    // At once, so that they share commits.
+    // Apply concurrently so that the writes share commits.
     try_join_all(ranked.map(|change| carry_out(client, change))).await.map(drop)
 }
 

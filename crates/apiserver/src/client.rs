@@ -1,5 +1,5 @@
-//! The same pipeline without HTTP: what controllers, the scheduler and kubelets of this node write and read through.
-//! Authorization, admission and ownership see these requests like any other. Main type: [`Client`].
+//! An in-process API client for this node's controllers, scheduler and kubelet. It uses the request pipeline without
+//! HTTP, so authorization, admission and field ownership apply as usual.
 
 mod local;
 
@@ -26,7 +26,7 @@ use crate::{
     verbs::pipeline,
 };
 
-/// Requests as one user. Cheap to clone.
+/// Sends requests as one user. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Client {
     shared: Arc<ServerState>,
@@ -35,7 +35,7 @@ pub struct Client {
     term: Option<u64>,
 }
 
-/// How a patch is written.
+/// The patch format.
 pub use crate::request::BodyType as PatchType;
 
 impl Client {
@@ -43,30 +43,30 @@ impl Client {
         Self { shared, user: Arc::new(User::anonymous()), agent: "mesh".into(), term: None }
     }
 
-    /// As this user; `agent` is the field manager of what it writes.
+    /// Returns a client that acts as `user`. `agent` is the field manager of its writes.
     #[must_use]
     pub fn of(&self, user: User, agent: &str) -> Self {
         Self { user: Arc::new(user), agent: agent.to_owned(), ..self.clone() }
     }
 
-    /// Writes only while this leadership term lasts.
+    /// Returns a client whose writes succeed only during this leadership term.
     #[must_use]
     pub fn fenced(&self, term: u64) -> Self {
         Self { term: Some(term), ..self.clone() }
     }
 
-    /// Reads one object.
+    /// Gets an object.
     ///
     /// # Errors
-    /// As the API tells its clients.
+    /// The API error.
     pub async fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Result<Value, ApiError> {
         self.object(Verb::Get, Target::new(kind, namespace, name), Vec::new(), Bytes::new(), BodyType::Json).await
     }
 
-    /// Reads a part of an object, such as `scale`.
+    /// Gets a subresource, such as `scale`.
     ///
     /// # Errors
-    /// As the API tells its clients.
+    /// The API error.
     pub async fn get_part(
         &self,
         kind: &'static Kind,
@@ -78,11 +78,10 @@ impl Client {
         self.object(Verb::Get, target, Vec::new(), Bytes::new(), BodyType::Json).await
     }
 
-    /// Reads a path of an API group that has no kinds here: what nodes and pods use (`metrics.k8s.io`), or whatever another server
-    /// answers for.
+    /// Gets a path of `metrics.k8s.io` or of an aggregated API.
     ///
     /// # Errors
-    /// As the API tells its clients.
+    /// The API error.
     pub async fn read(&self, path: &str) -> Result<Value, ApiError> {
         let (plain, query) = path.split_once('?').unwrap_or((path, ""));
         let query = Query::parse(query);
@@ -96,16 +95,16 @@ impl Client {
         }
     }
 
-    /// Whether another server answers for a group and version.
+    /// Returns whether an extension server serves this group version.
     #[must_use]
     pub fn is_elsewhere(&self, group: &str, version: &str) -> bool {
         self.shared.aggregation.of(&["apis", group, version].map(str::to_owned)).is_some()
     }
 
-    /// Reads a collection; `parameters` as in a URL (`labelSelector`, `limit`, ...).
+    /// Lists a collection. `parameters` are query parameters such as `labelSelector` and `limit`.
     ///
     /// # Errors
-    /// As the API tells its clients.
+    /// The API error.
     pub async fn list(
         &self,
         kind: &'static Kind,
@@ -121,10 +120,10 @@ impl Client {
         }
     }
 
-    /// Follows a collection.
+    /// Watches a collection.
     ///
     /// # Errors
-    /// As the API tells its clients.
+    /// The API error.
     pub async fn watch(
         &self,
         kind: &'static Kind,
@@ -143,16 +142,16 @@ impl Client {
     /// Creates an object.
     ///
     /// # Errors
-    /// As the API tells its clients.
+    /// The API error.
     pub async fn create(&self, kind: &'static Kind, namespace: &str, object: &Value) -> Result<Value, ApiError> {
         let body = Bytes::from(object.to_string());
         self.object(Verb::Create, Target::new(kind, namespace, ""), Vec::new(), body, BodyType::Json).await
     }
 
-    /// Posts to a part of an object, such as `token`.
+    /// Posts to a subresource, such as `token`.
     ///
     /// # Errors
-    /// As the API tells its clients.
+    /// The API error.
     pub async fn create_part(
         &self,
         kind: &'static Kind,
@@ -165,20 +164,20 @@ impl Client {
         self.object(Verb::Create, target, Vec::new(), Bytes::from(body.to_string()), BodyType::Json).await
     }
 
-    /// Replaces an object, or a part of it (`status`).
+    /// Replaces an object or a subresource such as `status`.
     ///
     /// # Errors
-    /// As the API tells its clients.
+    /// The API error.
     pub async fn update(&self, kind: &'static Kind, part: &str, object: &Value) -> Result<Value, ApiError> {
         let (namespace, name) = (api::meta::namespace(object), api::meta::name(object));
         let target = part_of(Target::new(kind, namespace, name), part)?;
         self.object(Verb::Update, target, Vec::new(), Bytes::from(object.to_string()), BodyType::Json).await
     }
 
-    /// Patches an object, or a part of it (`status`).
+    /// Patches an object or a subresource such as `status`.
     ///
     /// # Errors
-    /// As the API tells its clients.
+    /// The API error.
     pub async fn patch(
         &self,
         kind: &'static Kind,
@@ -192,10 +191,10 @@ impl Client {
         self.object(Verb::Patch, target, Vec::new(), Bytes::from(patch.to_string()), patch_type).await
     }
 
-    /// Deletes an object; `options` is a `DeleteOptions`, or null.
+    /// Deletes an object. `options` is a `DeleteOptions` or null.
     ///
     /// # Errors
-    /// As the API tells its clients.
+    /// The API error.
     pub async fn delete(
         &self,
         kind: &'static Kind,
@@ -263,5 +262,5 @@ fn part_of(target: Target, part: &str) -> Result<Target, ApiError> {
 }
 
 fn unexpected(answer: &Answer) -> ApiError {
-    ApiError::internal(format!("the pipeline answered with {answer:?}"))
+    ApiError::internal(format!("unexpected response from the request pipeline: {answer:?}"))
 }

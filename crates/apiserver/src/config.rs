@@ -1,4 +1,4 @@
-//! What an operator may set of the API server: plain data, checked before anything binds.
+//! API server configuration. It is validated before any socket is bound.
 
 use std::time::Duration;
 
@@ -6,52 +6,51 @@ use auth::pod_security::Settings as PodSecurity;
 
 use crate::service_allocation::Pools;
 
-/// Settings of one API server. [`Config::default`] serves a cluster; [`Config::check`] names what is wrong.
+/// API server settings. [`Config::default`] is a working configuration, and [`Config::check`] validates one.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct Config {
-    /// Open client connections; more wait in the kernel's backlog.
+    /// Maximum number of open client connections. Further connections wait in the kernel's backlog.
     pub max_connections: usize,
-    /// Reading requests that may run at once; one more waits its turn, or gets 429. Watches are not counted.
+    /// Maximum number of concurrent read requests, excluding watches. Further requests are queued or get 429.
     pub max_reads_in_flight: usize,
-    /// Writing requests that may run at once; one more waits its turn, or gets 429.
+    /// Maximum number of concurrent write requests. Further requests are queued or get 429.
     pub max_writes_in_flight: usize,
-    /// How long a client may take to finish the TLS handshake, in seconds.
+    /// Timeout for the TLS handshake, in seconds.
     #[serde(rename = "handshakeTimeout", with = "clock::duration::seconds")]
     pub handshake_timeout_seconds: u64,
-    /// How long a client may take to send a request's head, in seconds.
+    /// Timeout for receiving the request headers, in seconds.
     #[serde(rename = "headerTimeout", with = "clock::duration::seconds")]
     pub header_timeout_seconds: u64,
-    /// How long a client may take to send a request's body, in seconds.
+    /// Timeout for receiving the request body, in seconds.
     #[serde(rename = "bodyTimeout", with = "clock::duration::seconds")]
     pub body_timeout_seconds: u64,
-    /// How long a request other than a watch may take, in seconds: then 504.
+    /// Timeout for requests other than watches, in seconds. The client then gets 504.
     #[serde(rename = "requestTimeout", with = "clock::duration::seconds")]
     pub request_timeout_seconds: u64,
-    /// A watch that names no time-out ends after this to twice this, in seconds.
+    /// A watch without its own timeout ends after one to two times this many seconds.
     #[serde(rename = "watchTimeout", with = "clock::duration::seconds")]
     pub watch_timeout_seconds: u64,
-    /// Time between bookmarks of a quiet watch, in seconds.
+    /// Interval between bookmarks on an idle watch, in seconds.
     #[serde(rename = "bookmarkInterval", with = "clock::duration::seconds")]
     pub bookmark_period_seconds: u64,
-    /// How long requests may finish after the stop signal, in seconds.
+    /// Time that running requests get to finish at shutdown, in seconds.
     #[serde(rename = "drainTimeout", with = "clock::duration::seconds")]
     pub drain_timeout_seconds: u64,
-    /// Bound of the cache of encodings, in bytes.
+    /// Size limit of the encoding cache, in bytes.
     pub encoding_cache_bytes: usize,
-    /// `iss` of ServiceAccount tokens, a URL; also where their keys are discovered.
+    /// The `iss` claim of ServiceAccount tokens. This URL is also used for key discovery.
     pub service_account_issuer: String,
     /// Audiences this server accepts in tokens. Empty means the issuer.
     pub api_audiences: Vec<String>,
-    /// Longest lifetime a TokenRequest is given, in seconds.
+    /// Maximum lifetime of a token from a TokenRequest, in seconds.
     #[serde(rename = "maxTokenExpiration", with = "clock::duration::seconds")]
     pub max_token_seconds: u64,
-    /// Ranges that Services' addresses are taken from, in CIDR notation, the primary family first. A node sets the
-    /// cluster's own.
+    /// Service address ranges in CIDR notation, primary family first. The node sets this to the cluster's ranges.
     pub service_ranges: Vec<String>,
-    /// Ports of every node that Services can be given, the first and the last with a dash between.
+    /// The node port range, such as `30000-32767`.
     pub service_node_ports: String,
-    /// How long an event lives after its last write, in seconds; 0 is for ever. The leader's setting counts.
+    /// How long an Event is retained after its last write, in seconds. 0 disables expiry. The leader's setting applies.
     #[serde(rename = "eventTtl", with = "clock::duration::seconds")]
     pub event_ttl_seconds: u64,
     /// How long a new pod tolerates an unreachable node by default, in seconds. Set it to the same value on all nodes.
@@ -60,12 +59,12 @@ pub struct Config {
     /// The same for a pod that a ReplicaSet can replace on another node.
     #[serde(rename = "replaceableToleration", with = "clock::duration::seconds")]
     pub replaceable_toleration_seconds: u32,
-    /// What pods may be where a namespace's labels do not say, and who may do everything. The same on all nodes.
+    /// Pod security defaults for unlabeled namespaces, and exemptions. Set it to the same value on all nodes.
     pub pod_security: PodSecurity,
-    /// `host:port` clients are told to use (in `/api` and the discovery of keys), from outside and in pods. Empty means the
-    /// address of the node.
+    /// The `host:port` advertised to clients inside and outside the cluster, in `/api` and in key discovery. Empty
+    /// means the node's address.
     pub advertise_address: String,
-    /// Where the keys of ServiceAccount tokens are read, an `https://` URL; for those who publish them elsewhere. Empty means here.
+    /// The `https://` URL of the ServiceAccount token keys, if they are published elsewhere. Empty means this server.
     pub service_account_jwks_uri: String,
 }
 
@@ -98,23 +97,23 @@ impl Default for Config {
     }
 }
 
-/// A setting that cannot work.
+/// An invalid setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {value} is not usable: {remedy}")]
 pub struct ConfigError {
-    /// Name of the setting.
+    /// The name of the setting.
     pub field: &'static str,
-    /// What was given.
+    /// The configured value.
     pub value: String,
-    /// What to give instead.
+    /// How to fix it.
     pub remedy: &'static str,
 }
 
 impl Config {
-    /// Checks every setting.
+    /// Validates all settings.
     ///
     /// # Errors
-    /// The first that cannot work.
+    /// Fails on the first invalid setting.
     pub fn check(&self) -> Result<(), ConfigError> {
         let counts = [
             ("maxConnections", self.max_connections),
@@ -122,7 +121,7 @@ impl Config {
             ("maxWritesInFlight", self.max_writes_in_flight),
         ];
         if let Some((field, _)) = counts.into_iter().find(|(_, n)| *n == 0) {
-            return Err(ConfigError { field, value: "0".into(), remedy: "give at least 1" });
+            return Err(ConfigError { field, value: "0".into(), remedy: "must be at least 1" });
         }
         let seconds = [
             ("handshakeTimeout", self.handshake_timeout_seconds),
@@ -133,7 +132,7 @@ impl Config {
             ("bookmarkInterval", self.bookmark_period_seconds),
         ];
         if let Some((field, value)) = seconds.into_iter().find(|(_, s)| !(1..=86_400).contains(s)) {
-            return Err(ConfigError { field, value: format!("{value}s"), remedy: "give 1 to 86400 seconds" });
+            return Err(ConfigError { field, value: format!("{value}s"), remedy: "must be between 1 and 86400 seconds" });
         }
         if let Err(error) = Pools::new(&self.service_ranges, &self.service_node_ports) {
             return Err(ConfigError { field: "serviceRanges", value: error.value, remedy: error.why });
@@ -143,25 +142,25 @@ impl Config {
         }
         if !self.service_account_issuer.starts_with("https://") {
             let value = self.service_account_issuer.clone();
-            return Err(ConfigError { field: "serviceAccountIssuer", value, remedy: "give an https:// URL" });
+            return Err(ConfigError { field: "serviceAccountIssuer", value, remedy: "must be an https:// URL" });
         }
         let uri = &self.service_account_jwks_uri;
         if !uri.is_empty() && !uri.starts_with("https://") {
-            let remedy = "give an https:// URL, or nothing";
+            let remedy = "must be an https:// URL or empty";
             return Err(ConfigError { field: "serviceAccountJwksUri", value: uri.clone(), remedy });
         }
         Ok(())
     }
 
-    /// Host and port that clients are told to use.
+    /// Returns the host and port advertised to clients.
     #[must_use]
     pub fn advertised(&self) -> &str {
-        /// Of a server that no node has given an address.
+        /// Used if no node has set an address.
         const LOOPBACK: &str = "127.0.0.1:6443";
         if self.advertise_address.is_empty() { LOOPBACK } else { &self.advertise_address }
     }
 
-    /// The host that clients are told to use, which the server's certificate must name.
+    /// Returns the advertised host, which the serving certificate must include.
     #[must_use]
     pub fn advertised_host(&self) -> &str {
         let address = self.advertised();
@@ -174,7 +173,7 @@ impl Config {
         host.map_or(address, |(host, _)| host).trim_matches(['[', ']'])
     }
 
-    /// Audiences accepted in tokens; never empty.
+    /// Returns the audiences accepted in tokens. Never empty.
     #[must_use]
     pub fn audiences(&self) -> Vec<String> {
         match self.api_audiences.is_empty() {
@@ -203,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn the_certificate_names_the_advertised_host() {
+    fn extracts_advertised_host() {
         let check = |address: &str, host: &str| {
             let config = Config { advertise_address: address.into(), ..Config::default() };
             assert_eq!(config.advertised_host(), host, "{address}");
@@ -216,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn names_the_setting_that_cannot_work() {
+    fn reports_invalid_setting() {
         check(|_| {}, None);
         check(|c| c.max_connections = 0, Some("maxConnections"));
         check(|c| c.watch_timeout_seconds = 0, Some("watchTimeout"));

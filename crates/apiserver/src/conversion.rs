@@ -1,8 +1,8 @@
-//! Objects of custom kinds whose versions only a webhook can tell apart. Main type: [`Conversions`]. Spec:
+//! Conversion webhooks for custom resources. See
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definition-versioning/#webhook-conversion>.
 //!
-//! A decision is pure: it notes what it would have to have converted and is made again once that is there
-//! ([`crate::commit::attended`]). Answers are converted before they are written.
+//! Write decisions are pure, so they cannot call a webhook. A decision records the conversions that it needs, and is
+//! retried after the write loop has fetched them. Responses are converted before they are sent.
 
 use std::sync::Arc;
 
@@ -29,24 +29,24 @@ use crate::{
     status::ApiError,
 };
 
-/// How long a webhook may take, in seconds.
+/// Webhook timeout, in seconds.
 const PATIENCE: u64 = 30;
 
-/// Versions of the question that are spoken, the best first.
+/// Supported ConversionReview versions, preferred first.
 const REVIEWS: [&str; 2] = ["v1", "v1beta1"];
 
 impl Conversions {
-    /// Has converted what was missing.
+    /// Calls the webhook for the pending conversions.
     ///
     /// # Errors
-    /// Why it cannot be.
+    /// Fails if a conversion fails.
     pub(crate) async fn fetch(&self, shared: &ServerState) -> Result<(), ApiError> {
         let Some(known) = &self.0 else { return Ok(()) };
         let wanted = std::mem::take(&mut known.lock().wanted);
         for (kind, object) in &wanted {
             let done = convert(shared, kind, vec![object.clone()]).await?.pop().unwrap_or_default();
             let mut known = known.lock();
-            // The way back leads to where it came from.
+            // Also cache the reverse conversion, which yields the original object.
             let back =
                 object.pointer("/apiVersion").and_then(Value::as_str).and_then(|version| version.rsplit('/').next());
             let siblings = [Some(*kind), Some(kind.stored())].into_iter().flatten();
@@ -59,7 +59,7 @@ impl Conversions {
     }
 }
 
-/// Brings what an answer says into the version that was asked for.
+/// Converts the objects in a reply to the requested version.
 pub(crate) async fn reply(shared: &ServerState, kind: &'static Kind, mut reply: Reply) -> Result<Reply, ApiError> {
     match &mut reply.answer {
         Answer::Object(Object::Stored(record)) => records(shared, kind, vec![record]).await?,
@@ -69,7 +69,7 @@ pub(crate) async fn reply(shared: &ServerState, kind: &'static Kind, mut reply: 
     Ok(reply)
 }
 
-/// The same for what a watcher is told.
+/// Converts the objects in watch events to the requested version.
 pub(crate) async fn changes(shared: &ServerState, kind: &'static Kind, mut changes: Vec<Change>) -> Vec<Change> {
     let told = changes.iter_mut().filter_map(|change| match change {
         Change::Added(record) | Change::Modified(record) | Change::Deleted(record, _) => Some(record),
@@ -81,10 +81,10 @@ pub(crate) async fn changes(shared: &ServerState, kind: &'static Kind, mut chang
     }
 }
 
-/// Records as if they were stored in this version, so that selectors see its fields.
+/// Converts records and recomputes their fields for this version, so that field selectors apply to it.
 ///
 /// # Errors
-/// Why they cannot be converted.
+/// Fails if a conversion fails.
 pub(crate) async fn restored(
     shared: &ServerState,
     kind: &'static Kind,
@@ -118,7 +118,7 @@ async fn records(shared: &ServerState, kind: &'static Kind, all: Vec<&mut Arc<Re
     Ok(())
 }
 
-/// Asks the webhook of a kind's definition.
+/// Calls the conversion webhook of the kind's CustomResourceDefinition.
 async fn convert(shared: &ServerState, kind: &Kind, objects: Vec<Value>) -> Result<Vec<Value>, ApiError> {
     let of = format!("{}, Kind={}", text(&objects[0], "/apiVersion"), kind.kind);
     let failed = |why: String| ApiError::internal(format!("conversion webhook for {of} failed: {why}"));
@@ -128,7 +128,7 @@ async fn convert(shared: &ServerState, kind: &Kind, objects: Vec<Value>) -> Resu
     let webhook = &definition["spec"]["conversion"]["webhook"];
     let spoken =
         items(webhook, "/conversionReviewVersions").iter().find_map(|one| REVIEWS.iter().find(|known| one == **known));
-    let review = spoken.ok_or_else(|| failed("it speaks no version of ConversionReview that is known".to_owned()))?;
+    let review = spoken.ok_or_else(|| failed("the webhook supports no known ConversionReview version".to_owned()))?;
     let uid = uuid::Uuid::new_v4().to_string();
     let question = json!({
         "apiVersion": format!("apiextensions.k8s.io/{review}"), "kind": "ConversionReview",
@@ -141,10 +141,10 @@ async fn convert(shared: &ServerState, kind: &Kind, objects: Vec<Value>) -> Resu
     read(&told, &uid, kind, objects).map_err(failed)
 }
 
-/// The converted objects; of their metadata only labels and annotations may be others.
+/// Parses the webhook's response. Of the metadata, only labels and annotations may change.
 fn read(told: &[u8], uid: &str, kind: &Kind, objects: Vec<Value>) -> Result<Vec<Value>, String> {
     let mut review: Value =
-        serde_json::from_slice(told).map_err(|error| format!("its answer cannot be read: {error}"))?;
+        serde_json::from_slice(told).map_err(|error| format!("cannot parse the response: {error}"))?;
     let mut response = review["response"].take();
     if response["uid"] != uid {
         return Err(format!("expected response.uid={uid:?}, got {}", response["uid"]));
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_may_change_labels_and_no_names() {
+    fn response_may_change_labels_but_not_names() {
         let old = || json!({ "apiVersion": "v0", "kind": "ConfigMap", "metadata": { "name": "a", "uid": "u", "labels": { "a": "b" } } });
         let read = |status: &str, objects: Value| {
             let result = json!({ "status": status, "message": "no" });

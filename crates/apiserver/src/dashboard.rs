@@ -1,7 +1,7 @@
-//! The dashboard's files, at `/ui/`. Main function: [`answer`].
+//! Serves the dashboard's files at `/ui/`.
 //!
-//! They are no secret and get no rights: what the page shows it asks for with its viewer's credentials. So they are given to
-//! anybody, as `/version` is. Compressed once in a process, when somebody first asks.
+//! The files are public, like `/version`. They contain no secrets and have no permissions of their own: the page calls
+//! the API with its viewer's credentials. They are compressed once, on the first request.
 
 use std::{collections::HashMap, io::Write, sync::LazyLock};
 
@@ -15,11 +15,12 @@ use crate::{
     response::{compress, hash, plain, tagged},
 };
 
-/// What the page may do: run and show what is in this table, and speak with this server. No text becomes a part of it.
+/// The content security policy: load only these files, connect only to this server, and never turn strings into markup
+/// or scripts.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
-/// Sent with every file beside [`POLICY`].
+/// The security headers sent with every file.
 const HEADERS: [(&str, &str); 5] = [
     ("content-security-policy", POLICY),
     ("x-content-type-options", "nosniff"),
@@ -32,7 +33,7 @@ macro_rules! files {
     ($($name:literal),* $(,)?) => { &[$(($name, include_bytes!(concat!("../ui/", $name)))),*] };
 }
 
-/// Every file of the folder `ui`; `index.html` names the scripts, so that a browser asks for all at once.
+/// Every file in the `ui` directory. `index.html` lists all scripts, so that the browser requests them in parallel.
 const FILES: &[(&str, &[u8])] = files![
     "actions.js",
     "ansi.js",
@@ -108,8 +109,8 @@ fn media(name: &str) -> &'static str {
     }
 }
 
-/// Answers a browser that wants the dashboard; `None` where something else is asked for. `/` leads there only who reads HTML
-/// first: tools get the paths of the API.
+/// Serves a dashboard request, or returns `None` for any other request. `/` redirects only clients that prefer HTML, so
+/// tools still get the list of API paths.
 pub(crate) fn answer(head: &Head) -> Option<Response<ReplyBody>> {
     if !matches!(head.method, Method::GET | Method::HEAD) {
         return None;
@@ -152,7 +153,7 @@ fn with_headers(mut response: Response<ReplyBody>) -> Response<ReplyBody> {
 mod tests {
     use super::*;
 
-    /// Bytes that a browser loads, compressed.
+    /// Limit on the compressed size of all files.
     const SIZE_MAX: usize = 200 << 10;
 
     fn ask(method: &str, path: &str, headers: &[(&str, &str)]) -> Option<Response<ReplyBody>> {
@@ -162,12 +163,12 @@ mod tests {
     }
 
     #[test]
-    fn every_file_is_served_and_every_script_is_named() {
+    fn serves_every_file_and_lists_every_script() {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/ui");
         let page = std::str::from_utf8(READY["index.html"].plain).unwrap();
         for entry in std::fs::read_dir(folder).unwrap() {
             let name = entry.unwrap().file_name().into_string().unwrap();
-            assert!(READY.contains_key(name.as_str()), "{name} is in no row of FILES");
+            assert!(READY.contains_key(name.as_str()), "{name} is missing from FILES");
             assert!(
                 !name.ends_with(".js") || page.contains(&format!("=\"{name}\"")),
                 "index.html does not name {name}"
@@ -178,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn browsers_are_led_to_the_page_and_tools_are_not() {
+    fn redirects_browsers_but_not_tools() {
         let check = |method, path, headers: &[_], expect: Option<u16>| {
             let code = ask(method, path, headers).map(|response| response.status().as_u16());
             assert_eq!(code, expect, "{method} {path} {headers:?}");
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_has_its_policy_and_is_not_sent_twice() {
+    fn files_have_policy_and_etag() {
         let first = ask("GET", "/ui/", &[("accept-encoding", "gzip, br")]).unwrap();
         assert_eq!(first.headers()["content-encoding"], "gzip");
         assert_eq!(first.headers()["content-security-policy"], POLICY);

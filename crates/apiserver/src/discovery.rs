@@ -1,4 +1,4 @@
-//! What the API says of itself: versions, discovery, OpenAPI, health, metrics, token keys. One row per path.
+//! Non-resource endpoints: version, discovery, OpenAPI, health, metrics and token keys.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -18,7 +18,7 @@ mod convert;
 pub mod groups;
 pub mod openapi;
 
-/// Paths told at `/`.
+/// The paths listed at `/`.
 const PATHS: [&str; 13] = [
     "/.well-known/openid-configuration",
     "/api",
@@ -35,7 +35,7 @@ const PATHS: [&str; 13] = [
     "/version",
 ];
 
-/// Answers a path that is no object.
+/// Handles a non-resource request.
 pub(crate) async fn answer(
     shared: &Arc<ServerState>,
     client: Option<IpAddr>,
@@ -68,7 +68,8 @@ pub(crate) async fn answer(
     }
 }
 
-/// A document, in the encoding that the client asks for; those that are of no kind (`/version`) have no protobuf.
+/// Encodes a document in the format that the client accepts. Documents without a kind, such as `/version`, have no
+/// protobuf encoding.
 fn value(head: &Head, document: &Value) -> Result<Response<ReplyBody>, ApiError> {
     let encoding = match head.encoding() {
         Encoding::Protobuf if document.get("kind").is_none() => Encoding::Json,

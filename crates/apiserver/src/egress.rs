@@ -1,5 +1,5 @@
-//! Servers that this one asks something: at a URL, or behind a Service, whose pods are reached as through `proxy`, from any node. Always
-//! over TLS. Main type: [`Outside`].
+//! A TLS client for webhooks and extension API servers, addressed by URL or by Service. A Service's pods are reached
+//! the same way as through the `proxy` subresource, from any node.
 
 use std::sync::Arc;
 
@@ -25,39 +25,38 @@ pub(crate) mod backend;
 pub(crate) mod dial;
 mod verifier;
 
-/// Bytes of an answer: some objects' worth.
+/// Maximum response size, enough for several objects.
 const ANSWER_BYTES: usize = 8 << 20;
 
-/// A connection to one.
 pub(crate) type Connection = TlsStream<Box<dyn Duplex>>;
 
-/// Where it is.
+/// The address of an external server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Outside {
-    /// Name that its certificate has to have.
+    /// The name that the server's certificate must contain.
     host: String,
     port: u16,
     path: String,
-    /// Namespace and name where it is a Service.
+    /// The namespace and name of the Service, if the server is behind one.
     service: Option<(String, String)>,
 }
 
-/// Whom to believe, and who we say that we are.
+/// How to verify the server and how to authenticate to it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Trust<'a> {
-    /// Who signs its certificate, in PEM; empty: whoever this machine believes.
+    /// The CA bundle in PEM. Empty means the system's roots.
     pub(crate) authority: &'a [u8],
-    /// Anybody may answer.
+    /// Skip verification of the server's certificate.
     pub(crate) anybody: bool,
-    /// What we prove ourselves with.
+    /// The client certificate to present.
     pub(crate) identity: Option<&'a FrontProxy>,
 }
 
 impl Outside {
-    /// What a `clientConfig` says.
+    /// Parses a `clientConfig`.
     ///
     /// # Errors
-    /// Why it leads nowhere.
+    /// Fails if the URL is invalid.
     pub(crate) fn of(client: &Value) -> Result<Self, String> {
         if let Some(at) = client.get("service") {
             let port = at.get("port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok()).unwrap_or(443);
@@ -69,21 +68,21 @@ impl Outside {
         Ok(Self { host, port: uri.port_u16().unwrap_or(443), path: uri.path().to_owned(), service: None })
     }
 
-    /// Behind a port of a Service.
+    /// Returns the server behind a Service port.
     pub(crate) fn behind(namespace: &str, name: &str, port: u16) -> Self {
         let service = Some((namespace.to_owned(), name.to_owned()));
         Self { host: format!("{name}.{namespace}.svc"), port, path: "/".to_owned(), service }
     }
 
-    /// As a `Host` header and the beginning of a URL name it.
+    /// Returns `host:port`, as used in URLs and the `Host` header.
     pub(crate) fn authority(&self) -> String {
         format!("{}:{}", self.host, self.port)
     }
 
-    /// Opens a connection.
+    /// Opens a TLS connection.
     ///
     /// # Errors
-    /// Why there is none.
+    /// The reason that the connection failed.
     pub(crate) async fn connect(&self, shared: &ServerState, trust: Trust<'_>) -> Result<Connection, String> {
         let name = ServerName::try_from(self.host.clone()).map_err(|error| error.to_string())?;
         let stream: Box<dyn Duplex> = match &self.service {
@@ -99,10 +98,10 @@ impl Outside {
         agreed.map_err(|error| format!("tls: {error}"))
     }
 
-    /// Posts a question and returns the answer, both in JSON.
+    /// Posts a JSON body and returns the response body.
     ///
     /// # Errors
-    /// Why there is no answer, as Go's clients say it.
+    /// The reason for the failure, worded like Go's HTTP client.
     pub(crate) async fn ask(
         &self,
         shared: &ServerState,
@@ -127,19 +126,19 @@ impl Outside {
     }
 }
 
-/// Sends one request and reads its whole answer, which must be a good one.
+/// Sends one request and reads the whole response.
 ///
 /// # Errors
-/// Why there is none.
+/// Fails if the request fails or the status is not a success.
 pub(crate) async fn exchange(connection: impl Duplex, request: Request<Full<Bytes>>) -> Result<Bytes, String> {
     let (code, body) = send(connection, request).await?;
-    if code.is_success() { Ok(body) } else { Err(format!("it answered {code}")) }
+    if code.is_success() { Ok(body) } else { Err(format!("the server responded with {code}")) }
 }
 
-/// The same, whatever the answer.
+/// Sends one request and returns the response, whatever its status.
 ///
 /// # Errors
-/// Why there is none.
+/// The reason that the request failed.
 pub(crate) async fn send(
     connection: impl Duplex,
     request: Request<Full<Bytes>>,
@@ -155,7 +154,7 @@ pub(crate) async fn send(
     };
     tokio::select! {
         answered = answered => answered,
-        // Ends first only where it breaks.
+        // The connection future finishes first only if the connection fails.
         ended = connection => Err(ended.err().map_or_else(|| "EOF".to_owned(), |error| told(&error))),
     }
 }

@@ -56,7 +56,7 @@ pub(crate) async fn run(
     Ok(Accepted { user, seats })
 }
 
-/// What a request is about. For a kind that is unknown the newest definitions are looked at, if somebody asks who is known.
+/// Resolves the request's target. For an unknown kind and an authenticated user, retries with the latest CRDs.
 async fn refresh_route(shared: &ServerState, caller: &Arc<User>, head: &mut Head, route: &mut Route) {
     let asked = Attributes::path(caller, "get", &head.path);
     let user = impersonation::impersonated(shared, Arc::clone(caller), head, &asked).await;

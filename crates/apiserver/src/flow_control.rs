@@ -1,9 +1,10 @@
-//! Whose requests wait for whose when there are too many: flows of requests share the places of their priority level, and levels share those
-//! of the server. Main type: [`Flow`]. Spec: <https://kubernetes.io/docs/concepts/cluster-administration/flow-control/>.
+//! API priority and fairness. Flows share the seats of their priority level, and levels share the server's seats. See
+//! <https://kubernetes.io/docs/concepts/cluster-administration/flow-control/>.
 //!
-//! Reads and writes have places of their own. A request that finds none waits in one of the queues that its flow was dealt, the shortest; the
-//! queues of a level take turns, so that one flow that floods its queues leaves others to everybody else. What a level does not use it
-//! lends. Watches and streams take no place: they are bounded where they are open. Leaves out: what a request costs beyond its place.
+//! Reads and writes have separate seats. A request that finds no free seat waits in the shortest queue of its flow's
+//! hand (shuffle sharding). A level serves its queues round-robin, so one flow cannot starve the others. Levels lend
+//! unused seats. Watches and streams take no seat, because they are limited separately. There is no work estimation:
+//! every request takes one seat.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,10 +24,10 @@ mod seats;
 
 pub(crate) use seats::Place;
 
-/// Part of a request's time that it may wait.
+/// A request may wait in a queue for its timeout divided by this number.
 const PATIENCE: u32 = 4;
 
-/// See the file's head.
+/// The FlowSchemas and the seats for reads and writes.
 #[derive(Debug)]
 pub struct Flow {
     schemas: ArcSwap<Vec<Schema>>,
@@ -35,7 +36,7 @@ pub struct Flow {
 }
 
 impl Flow {
-    /// So many requests of each sort run at once.
+    /// Creates flow control with the given numbers of read and write seats.
     pub(crate) fn new(reads: usize, writes: usize) -> Self {
         let flow = Self { schemas: ArcSwap::default(), reads: Places::new(reads), writes: Places::new(writes) };
         flow.set(flow_control::defaults::schemas(), &flow_control::defaults::levels().collect::<Vec<_>>());
@@ -49,15 +50,15 @@ impl Flow {
         [&self.reads, &self.writes].iter().for_each(|places| places.set(levels));
     }
 
-    /// Requests that run now: reads and writes.
+    /// Returns the numbers of running reads and writes.
     pub(crate) fn running(&self) -> (usize, usize) {
         (self.reads.running(), self.writes.running())
     }
 
-    /// A place for a request, as soon as it is its turn.
+    /// Waits for a seat.
     ///
     /// # Errors
-    /// 429 where its queues are full, or it waited for too long.
+    /// 429 if the queue is full or the wait times out.
     pub(crate) async fn place(
         &self,
         asked: &Attributes<'_>,

@@ -1,4 +1,4 @@
-//! HTTP in front of the pipeline: who asks, for what, within which limits; and the answer's headers and bytes.
+//! The HTTP layer in front of the pipeline: authentication, routing and limits, and the response's headers and body.
 
 use std::{
     sync::Arc,
@@ -43,13 +43,14 @@ use crate::{
 
 mod large_writes;
 
-/// Most of a refused body that is taken in: as much as Go's server does. Whoever sends more is cut off.
+/// Maximum number of bytes of a denied request's body to discard, as in Go's server. A client that sends more is cut
+/// off.
 const DISMISSED_BYTES_MAX: usize = 256 << 10;
 
-/// Longest that it is taken in.
+/// Time limit for discarding that body.
 const DISMISS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Answers HTTP requests; cheap to clone.
+/// Handles HTTP requests. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct HttpHandler(pub Arc<ServerState>);
 
@@ -71,7 +72,7 @@ impl Handler for HttpHandler {
     }
 
     fn on_panic(&self) -> Response<ReplyBody> {
-        error!("a request's handler panicked");
+        error!("request handler panicked");
         let error = ApiError::internal("this request apparently caused a panic in the server");
         refusal(Encoding::Json, &error)
     }
@@ -99,7 +100,8 @@ async fn answer(shared: &Arc<ServerState>, session: &Session, request: Request<I
     response
 }
 
-/// Nobody waits for a stranger's bytes: who asks, and whether he may, is found out before anything else is looked at.
+/// Authenticates and authorizes the request before anything else, so that the server never waits for an unauthorized
+/// body.
 async fn answered(
     shared: &Arc<ServerState>,
     session: &Session,
@@ -136,7 +138,7 @@ async fn answered(
         Destination::Resource { target, verb, format } => {
             let (target, verb) = (target.clone(), verb.ok_or_else(ApiError::method_not_allowed)?);
             match streams::is_stream(&target) {
-                // Logs, commands, forwarded ports and proxied requests of pods: they last as long as the client wants.
+                // Pod logs, exec, port forwarding and proxying last as long as the client wants.
                 true => {
                     Box::pin(streams::answer(shared, Asked { user, verb, target, head, body, upgrade, lease })).await
                 }
@@ -155,7 +157,7 @@ fn dismiss(body: Incoming) {
     tokio::spawn(tokio::time::timeout(DISMISS_TIMEOUT, body::forget(body, DISMISSED_BYTES_MAX)));
 }
 
-/// An object or a collection, for one who may have it.
+/// Handles an authorized request on an object or collection.
 async fn object(
     shared: &Arc<ServerState>,
     (user, lease): (Arc<User>, Lease),
@@ -218,7 +220,7 @@ fn written(shared: &Arc<ServerState>, renderer: Renderer, reply: Reply) -> Respo
     response
 }
 
-/// `299 - "text"`.
+/// Formats a `Warning` header value: `299 - "text"`.
 fn warning_value(text: &str) -> HeaderValue {
     let printable: String = text.chars().filter(|c| !c.is_control()).collect();
     let escaped = printable.replace('\\', "\\\\").replace('"', "\\\"");

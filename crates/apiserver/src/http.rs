@@ -1,4 +1,4 @@
-//! HTTP without Kubernetes: connections, bodies, queries, negotiation.
+//! Generic HTTP serving: connections, bodies, query strings and content negotiation.
 
 pub mod accept;
 pub mod body;

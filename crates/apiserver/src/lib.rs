@@ -1,8 +1,7 @@
-//! The Kubernetes API over any [`store::Storage`]: HTTPS in front, one generic path for every kind behind it.
+//! The Kubernetes API server, over any [`store::Storage`]. All kinds share one generic request path behind HTTPS.
 //!
-//! A request's way: [`http`] takes the bytes, [`serve`] finds out who asks for what, [`pipeline`] authorizes and
-//! answers ([`verbs`]), [`render`] writes the answer. Writers decide on a snapshot and commit with guards ([`commit`]).
-//!
+//! A request is parsed, authenticated, routed and authorized, then handled according to its verb and rendered in the
+//! negotiated format. A write is prepared against a snapshot and committed with preconditions on everything it read.
 
 pub mod admission;
 pub mod aggregation;

@@ -1,8 +1,8 @@
-//! What nodes keep of their past, of all nodes at once: `/mesh/...`. Main type: [`Records`], which the node provides; this side judges the
-//! user, asks every node, and merges.
+//! The monitoring endpoints under `/mesh/`, which query the log, event and metric history of all nodes. The node
+//! provides a [`MonitoringBackend`]. This module authorizes the user, queries every node and merges the results.
 //!
-//! These paths are not resources. A caller needs no permission for the path, but the permission to read the live equivalent: see
-//! `routes` and `readers`. `limits` bounds what one tenant's queries can use.
+//! These paths are not resources. A caller needs no permission for the path, only the permission to read the live
+//! equivalent. Per-tenant limits bound the resources that queries can use.
 
 mod encode;
 mod events;
@@ -96,14 +96,14 @@ pub(crate) async fn answer(
     }
 }
 
-/// The request's parameters. Grafana posts long queries as a form.
+/// Returns the parameters from the URL and from a posted form, which Grafana uses for long queries.
 async fn parameters(shared: &ServerState, head: &Head, body: Incoming) -> Result<Query, ApiError> {
     let form = match head.method {
         Method::GET | Method::HEAD => Query::default(),
         Method::POST => {
             let media = head.text(header::CONTENT_TYPE).unwrap_or_default();
             if !media.starts_with("application/x-www-form-urlencoded") {
-                return Err(ApiError::bad_request("a form is expected: application/x-www-form-urlencoded"));
+                return Err(ApiError::bad_request("expected a form with content type application/x-www-form-urlencoded"));
             }
             Query::parse(&String::from_utf8_lossy(&body::read(body, shared.config.body_timeout()).await?))
         }

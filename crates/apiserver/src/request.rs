@@ -26,67 +26,67 @@ pub mod remarks;
 pub mod route;
 pub mod selectors;
 
-/// Warnings of one response. Each is an HTTP header, and clients limit the size of those.
+/// Maximum number of warnings in a response. Each is an HTTP header, and clients limit the size of headers.
 pub const WARNINGS_MAX: usize = 256;
 
-/// Who asks.
+/// An authenticated user.
 pub type User = auth::User;
 
-/// One request on an object or a collection.
+/// A request on an object or a collection.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// Who asks, after impersonation.
+    /// The effective user, after impersonation.
     pub user: Arc<User>,
-    /// What is to be done.
+    /// The API verb.
     pub verb: Verb,
-    /// To what.
+    /// The object or collection.
     pub target: Target,
-    /// Its options, as in a URL.
+    /// The query parameters.
     pub query: Query,
-    /// What was sent along; empty if nothing.
+    /// The request body, which may be empty.
     pub body: Bytes,
-    /// How that is written.
+    /// The media type of the body.
     pub body_type: BodyType,
-    /// The client's name for itself: the default field manager.
+    /// The client's user agent, which provides the default field manager.
     pub user_agent: String,
-    /// Leadership term in which a write must be applied, if it matters.
+    /// The leadership term in which a write must be applied, if it is fenced.
     pub term: Option<u64>,
-    /// When it came.
+    /// When the request arrived.
     pub now: Timestamp,
-    /// What admission has to say to whoever asks.
+    /// Warnings from admission.
     pub remarks: Remarks,
-    /// How long a watch may last.
+    /// Ends a watch when the request may no longer continue.
     pub lease: Lease,
-    /// What was converted for it.
+    /// The webhook conversions for this request.
     pub conversions: Conversions,
 }
 
-/// An object in an answer.
+/// An object in a reply.
 #[derive(Clone, Debug)]
 pub enum Object {
-    /// As stored, in storage form; its bytes need no parsing.
+    /// A store record, whose bytes can be sent without parsing.
     Stored(Arc<Record>),
-    /// In served form.
+    /// An object in its served form.
     Made(Value),
 }
 
-/// What an answer says.
+/// The content of a reply.
 #[derive(Debug)]
 pub enum Answer {
     /// One object.
     Object(Object),
     /// A collection.
     List(Items),
-    /// Changes, until either side ends it.
+    /// A stream of changes.
     Watch(Box<dyn ChangeStream>),
 }
 
-/// An answer that says yes.
+/// A successful response.
 #[derive(Debug)]
 pub struct Reply {
     /// 200, 201 or 202.
     pub code: u16,
-    /// What it says.
+    /// The content.
     pub answer: Answer,
     /// Texts for `Warning: 299`.
     pub warnings: Vec<String>,

@@ -1,8 +1,8 @@
-//! `metrics.k8s.io`: what nodes and pods use, asked of the nodes when somebody wants to know, and by nobody else. Main functions:
-//! [`answer`] and [`read`]. Spec: <https://github.com/kubernetes/metrics/tree/master/pkg/apis/metrics/v1beta1>, as metrics-server has it.
+//! A built-in `metrics.k8s.io` API, compatible with metrics-server. Usage is fetched from the nodes only on demand. See
+//! <https://github.com/kubernetes/metrics/tree/master/pkg/apis/metrics/v1beta1>.
 //!
-//! It steps back while an APIService names another server ([`crate::aggregation`]). There is none of its own: whoever installs
-//! metrics-server would find it in the way.
+//! An APIService for another server takes precedence. The built-in API has no APIService of its own, because that would
+//! conflict with installing metrics-server.
 
 mod nodes;
 
@@ -27,21 +27,19 @@ use crate::{
     status::ApiError,
 };
 
-/// The group.
 pub(crate) const GROUP: &str = "metrics.k8s.io";
 
-/// Its version.
 pub(crate) const VERSION: &str = "v1beta1";
 
-/// A resource of the group.
+/// A resource in the group.
 struct Row {
-    /// As objects name it.
+    /// The kind of its objects.
     kind: &'static str,
-    /// As refusals name it.
+    /// The resource name in error messages.
     resource: &'static str,
-    /// Of which kind it tells.
+    /// The kind that it measures.
     of: &'static Kind,
-    /// What is known of such an object.
+    /// Returns the usage of an object of that kind.
     find: fn(&Told, &Record) -> Option<Value>,
 }
 
@@ -50,12 +48,12 @@ const ROWS: &[Row] = &[
     Row { kind: "PodMetrics", resource: "podmetrics", of: &POD, find: Told::pod },
 ];
 
-/// Whether a path leads to what is told here, unless somebody else answers for it.
+/// Returns whether a path belongs to this API, unless an extension server takes precedence.
 pub(crate) fn is_here(segments: &[String]) -> bool {
     matches!(segments, [root, group, version, _, ..] if root == "apis" && group == GROUP && version == VERSION)
 }
 
-/// As discovery tells it.
+/// Returns the discovery data.
 pub(crate) fn offer() -> Offer {
     let told = |row: &Row| {
         json!({
@@ -67,7 +65,7 @@ pub(crate) fn offer() -> Offer {
     Offer { group: GROUP.to_owned(), version: VERSION.to_owned(), resources, document: None }
 }
 
-/// Answers a request.
+/// Handles a metrics request.
 pub(crate) async fn answer(
     shared: &Arc<ServerState>,
     head: &Head,
@@ -79,7 +77,7 @@ pub(crate) async fn answer(
     Ok(compress::maybe(head, indent::maybe(head, plain(200, encoding.media_type(), body))))
 }
 
-/// What is asked for, for one who may have it.
+/// Serves an authorized get or list.
 pub(crate) async fn read(shared: &Arc<ServerState>, info: &RequestInfo, query: &Query) -> Result<Value, ApiError> {
     let row = ROWS.iter().find(|row| row.of.plural == info.resource && info.subresource.is_empty());
     let row = row.filter(|row| row.of.namespaced || info.namespace.is_empty()).ok_or_else(ApiError::no_such_path)?;
@@ -124,7 +122,7 @@ async fn one(shared: &Arc<ServerState>, row: &Row, info: &RequestInfo, now: Time
     Ok(whole)
 }
 
-/// What a node told, under the name and with the labels of the object that it is about.
+/// Adds the measured object's name, namespace and labels to its usage.
 fn whole(mut told: Value, record: &Record, now: Timestamp) -> Value {
     let Some(at) = api::key::parse(&record.key) else { return told };
     let mut metadata = json!({ "name": at.name, "creationTimestamp": api::meta::time(now) });

@@ -15,7 +15,7 @@ pub(crate) mod compress;
 pub(crate) mod indent;
 pub mod render;
 
-/// An answer with its usual headers.
+/// Builds a response with the standard headers.
 pub(crate) fn plain(code: u16, media: &'static str, body: ReplyBody) -> Response<ReplyBody> {
     let mut response = Response::new(body);
     *response.status_mut() = StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -25,7 +25,7 @@ pub(crate) fn plain(code: u16, media: &'static str, body: ReplyBody) -> Response
     response
 }
 
-/// A Status.
+/// Builds the Status response for an error.
 pub(crate) fn refusal(encoding: Encoding, error: &ApiError) -> Response<ReplyBody> {
     let body = crate::response::render::encode(encoding, &error.to_json());
     let mut response = plain(error.code(), encoding.media_type(), ReplyBody::Full(body));
@@ -39,7 +39,7 @@ pub(crate) fn header_value(text: &str) -> HeaderValue {
     HeaderValue::from_str(text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
-/// A document with an `ETag`; 304 where the client has it.
+/// Responds with a document and its `ETag`, or with 304 if the client's copy is current.
 pub(crate) fn tagged(head: &Head, media: &'static str, body: Bytes, etag: &str) -> Response<ReplyBody> {
     let quoted = format!("\"{etag}\"");
     let known = head.text(header::IF_NONE_MATCH).is_some_and(|tags| tags.split(',').any(|t| t.trim() == quoted));
@@ -55,7 +55,7 @@ pub(crate) fn tagged(head: &Head, media: &'static str, body: Bytes, etag: &str) 
     response
 }
 
-/// Upper-case hexadecimal SHA-512 in upstream; any strong hash will do.
+/// Upstream uses upper-case hexadecimal SHA-512, but any strong hash works.
 pub(crate) fn hash(bytes: &[u8]) -> String {
     Sha256::digest(bytes).iter().map(|byte| format!("{byte:02X}")).collect()
 }

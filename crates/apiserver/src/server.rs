@@ -1,4 +1,4 @@
-//! The API server as the node sees it. Main type: [`ApiServer`].
+//! The API server's interface to the rest of the node.
 
 use std::{
     collections::HashMap,
@@ -44,38 +44,38 @@ use crate::{
     status::ApiError,
 };
 
-/// Between two looks for a quorum.
+/// Delay between checks for a quorum.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
-/// Streams from other parts of the node that may wait for a place.
+/// Number of streams from other parts of the node that may wait for a connection slot.
 pub const STREAM_QUEUE: usize = 64;
 
-/// One API server. Clones share everything.
+/// An API server. Clones share all state.
 #[derive(Clone, Debug)]
 pub struct ApiServer {
     shared: Arc<ServerState>,
     acceptor: Arc<Acceptor<HttpHandler>>,
 }
 
-/// Why an API server cannot start.
+/// An error that prevents the API server from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A setting cannot work.
+    /// A setting is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// A certificate or key cannot work.
+    /// A certificate or key is unusable.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The ranges of Services cannot work.
+    /// The Service ranges are invalid.
     #[error(transparent)]
     Pools(#[from] PoolError),
-    /// The key that signs ServiceAccount tokens cannot work.
+    /// The ServiceAccount signing key is unusable.
     #[error(transparent)]
     Tokens(#[from] TokensError),
 }
 
 impl ApiServer {
-    /// Checks and puts together; binds nothing, spawns nothing.
+    /// Validates the configuration and builds the server. Binds no socket and spawns no task.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -99,24 +99,25 @@ impl ApiServer {
         Ok(Self { acceptor: Arc::new(Acceptor::new(front, tls, patience, max_connections)), shared })
     }
 
-    /// Its settings.
+    /// Returns the configuration.
     #[must_use]
     pub fn config(&self) -> &Config {
         &self.shared.config
     }
 
-    /// Serves until `stop`, then drains. `streams` carries connections that other parts of the node hand over.
+    /// Serves until `stop` is cancelled, then drains. `streams` delivers connections from other parts of the node.
     pub async fn run(&self, listener: TcpListener, streams: mpsc::Receiver<BoxStream>, stop: CancellationToken) {
         tokio::join!(self.acceptor.accept(listener), self.acceptor.accept_streams(streams), self.attend(stop));
     }
 
-    /// Everything beside accepting connections, until `stop`; then drains those of [`Self::serve_stream`]. For a node
-    /// that accepts connections itself.
+    /// Runs the background tasks until `stop` is cancelled, then drains the connections of [`Self::serve_stream`]. For
+    /// a node that accepts connections itself.
     pub async fn attend(&self, stop: CancellationToken) {
         let follower = tokio::spawn(follow(Arc::clone(&self.shared)));
         stop.cancelled().await;
         let began = Instant::now();
-        // Before watches end: whoever opens his anew at once does so over another connection, at a server that lives.
+        // Do this before watches end, so that a client that reconnects immediately uses a new connection to a live
+        // server.
         self.acceptor.announce_end().await;
         self.shared.closing.cancel();
         let grace = Duration::from_secs(self.shared.config.drain_timeout_seconds);
@@ -124,30 +125,30 @@ impl ApiServer {
         follower.abort();
     }
 
-    /// Returns once requests can be answered as they should: a quorum is there, and it is known who may do what.
+    /// Waits until the server can serve requests: there is a quorum and the authorization indexes are built.
     pub async fn ready(&self) {
         self.shared.rules.built().await;
         while self.shared.storage.read(Freshness::Linearizable).await.is_err() {
-            tokio::time::sleep(LOOK_PAUSE).await; // a look waits for a quorum by itself, but not for one that has ended
+            tokio::time::sleep(LOOK_PAUSE).await; // a read waits for a quorum by itself, but not for one that has been lost
         }
     }
 
-    /// Serves one stream of TLS bytes to its end; `client`: where it comes from, if that is known.
+    /// Serves one stream of TLS bytes until it closes. `client` is the remote address, if known.
     pub async fn serve_stream(&self, stream: impl Stream, client: Option<SocketAddr>) {
         self.acceptor.serve_stream(stream, client).await;
     }
 
-    /// Keeps what requests are decided by (the RBAC index, the kinds) equal to the store; part of [`Self::run`], for those who
-    /// use only the [`Client`].
+    /// Keeps the RBAC index, the catalog and other caches in sync with the store. [`Self::run`] includes this. Call it
+    /// directly when using only the [`Client`].
     pub async fn follow(&self) {
         follow(Arc::clone(&self.shared)).await;
     }
 
-    /// New connections are met with these from now on, and new tokens signed. What is revoked or dropped opens nothing more, on old
-    /// connections neither, and the watches and streams end that came with it.
+    /// Replaces the secrets used for new connections and new tokens. Revoked or removed credentials stop working
+    /// immediately, even on existing connections, and their watches and streams end.
     ///
     /// # Errors
-    /// Where they cannot work; nothing changes then.
+    /// Fails if the secrets are unusable. Nothing changes in that case.
     pub fn set_serving(&self, secrets: &Secrets) -> Result<(), StartError> {
         let tls = server_config(secrets)?;
         self.shared.tokens.set(&self.shared.config, &secrets.token_key_pem, &secrets.more_token_keys_pem)?;
@@ -157,54 +158,54 @@ impl ApiServer {
         Ok(())
     }
 
-    /// While an authority is replaced: which users came with credentials that are about to end, and with which that stay.
+    /// During a CA rotation, returns which users have authenticated with old credentials and which with new ones.
     #[must_use]
     pub fn seen(&self) -> HashMap<String, Seen> {
         self.shared.trust.seen()
     }
 
-    /// The kinds that are served, and each change of them.
+    /// Subscribes to the served kinds and their changes.
     #[must_use]
     pub fn catalog(&self) -> watch::Receiver<Arc<Catalog>> {
         self.shared.catalogs.subscribe()
     }
 
-    /// How servers of other API groups know this one.
+    /// Returns the credentials for requests to extension servers.
     pub(crate) fn front_proxy(&self) -> Option<Arc<FrontProxy>> {
         self.shared.front_proxy.load_full()
     }
 
-    /// The same pipeline, without HTTP.
+    /// Returns an in-process client.
     #[must_use]
     pub fn client(&self) -> Client {
         Client::new(Arc::clone(&self.shared))
     }
 
-    /// Signs the token of a Secret, for the account that its annotations name.
+    /// Signs a legacy token for the ServiceAccount named in a Secret's annotations.
     ///
     /// # Errors
-    /// 500 where the key fails.
+    /// 500 if signing fails.
     pub fn secret_token(&self, secret: &Value) -> Result<String, ApiError> {
         self.shared.tokens.mint_for(secret).map_err(ApiError::internal)
     }
 
-    /// From now on streams of pods come from there; the first call counts.
+    /// Sets the backend for pod streams. Only the first call has an effect.
     pub fn reach(&self, kubelets: Arc<dyn Kubelets>) {
         self.shared.streams.reach(kubelets);
     }
 
-    /// From now on what nodes keep of their past is asked for there; the first call counts.
+    /// Sets the backend for monitoring queries. Only the first call has an effect.
     pub fn recall(&self, records: Arc<dyn Records>) {
         self.shared.archive.recall(records);
     }
 
-    /// Where others of the node add their checks.
+    /// Returns the health checks, to which other components of the node can add.
     #[must_use]
     pub fn health(&self) -> &Health {
         &self.shared.health
     }
 
-    /// Where others of the node register their metrics.
+    /// Returns the metrics, with which other components of the node can register.
     #[must_use]
     pub fn metrics(&self) -> &Metrics {
         &self.shared.metrics

@@ -1,11 +1,11 @@
-//! Gives Services their addresses and node ports, as claims in the same transaction as the Service, so that no two hold
-//! the same one and none is lost. Main type: [`Pools`]. Spec:
+//! Allocates cluster IPs and node ports to Services. Each is a store claim in the same transaction as the Service, so
+//! none is allocated twice or leaked. See
 //! <https://kubernetes.io/docs/concepts/services-networking/cluster-ip-allocation/> and
 //! <https://kubernetes.io/docs/concepts/services-networking/service/#nodeport-custom-port>.
 //!
-//! What nobody asked for by name is drawn at random, from the upper band first; a claim that fails because another
-//! holds it makes the decision run again, with another draw. An address taken is also told as an IPAddress object.
-//! Leaves out: which families a Service has (`api::kinds::service::families`).
+//! Values that the Service does not specify are chosen at random, from the upper band first. If a claim conflicts, the
+//! write is retried with a new value. Each allocated address is also published as an IPAddress object. IP families are
+//! chosen by `api::kinds::service::families`.
 
 use std::{borrow::Cow, collections::BTreeSet};
 
@@ -30,13 +30,13 @@ mod ranges;
 
 pub use pools::{PoolError, Pools};
 
-/// What claims of IPAddress objects that no Service asked for are held by.
+/// Owner prefix for the claims of manually created IPAddress objects.
 const BY_HAND: &str = "networking.k8s.io/ipaddresses/";
 
-/// Operations that go with writing an object, and what must hold for them; gives a new Service what it lacks.
+/// Allocates what a Service lacks, and returns the preconditions and operations to commit with the write.
 ///
 /// # Errors
-/// 422 for what is taken or not to be had here, 500 where nothing is free.
+/// 422 if a requested value is in use or out of range, 500 if the range is full.
 pub(crate) fn written(
     pools: &Pools,
     view: &View,
@@ -64,7 +64,7 @@ pub(crate) fn written(
     Ok((guards, changes(now, old, Some(new))))
 }
 
-/// Operations that go with removing an object.
+/// Returns the operations to commit when an object is deleted.
 pub(crate) fn removed(kind: &Kind, old: &Value) -> Vec<Op> {
     if std::ptr::eq(kind, &IP_ADDRESS) {
         let owner = format!("{BY_HAND}{}", meta::name(old)).into();
@@ -80,7 +80,7 @@ fn refuse(service: &Value, errors: Errors) -> Result<(), ApiError> {
     if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid("", "Service", meta::name(service), &errors)) }
 }
 
-/// An IPAddress made by hand keeps its address from Services.
+/// Claims the address of a manually created IPAddress, so that no Service gets it.
 fn by_hand(view: &View, old: Option<&Value>, new: &Value) -> Result<Vec<Op>, ApiError> {
     let name = ip_claim(meta::name(new));
     if old.is_some() {
@@ -104,12 +104,12 @@ fn owner(service: &Value) -> String {
     format!("services/{}/{}", meta::namespace(service), meta::name(service))
 }
 
-/// The addresses a Service holds.
+/// Returns the cluster IPs that a Service holds.
 fn addresses(service: &Value) -> BTreeSet<&str> {
     fields::cluster_ips(service).into_iter().filter(|ip| *ip != fields::HEADLESS).collect()
 }
 
-/// The claims on node ports a Service holds.
+/// Returns the node port claims that a Service holds.
 fn port_claims(service: &Value) -> BTreeSet<store::Key> {
     let ports = fields::ports(service).iter().filter(|port| fields::number(port, "nodePort") != 0);
     let claim = |port: &Value| {
@@ -119,7 +119,7 @@ fn port_claims(service: &Value) -> BTreeSet<store::Key> {
     ports.map(claim).chain((check != 0).then(|| port_claim("tcp", check))).collect()
 }
 
-/// What a change claims and lets go: the difference between what was held and what is.
+/// Returns the claim and release operations for the difference between `old` and `new`.
 fn changes(now: Timestamp, old: Option<&Value>, new: Option<&Value>) -> Vec<Op> {
     let Some(service) = new.or(old) else { return Vec::new() };
     let owner: std::sync::Arc<str> = owner(service).into();

@@ -1,4 +1,4 @@
-//! What all requests of one server share. Main type: [`ServerState`].
+//! The state that all requests to one server share.
 
 pub mod api_services;
 pub mod catalog;
@@ -39,56 +39,56 @@ use crate::{
     service_allocation::Pools,
 };
 
-/// State of one server.
+/// The shared state of an API server.
 #[derive(Debug)]
 pub struct ServerState {
-    /// Where objects are.
+    /// The object store.
     pub storage: Store,
-    /// What the operator set.
+    /// The server's configuration.
     pub config: Config,
-    /// Encodings made before.
+    /// The encoding cache.
     pub cache: Arc<Cache>,
-    /// Lists of which there are more pages.
+    /// The snapshots of paginated lists in progress.
     pub(crate) begun: Begun,
-    /// Who may do what.
+    /// The authorizers.
     pub rules: Arc<Rules>,
-    /// ServiceAccount tokens: signing and reading them.
+    /// Signs and verifies ServiceAccount tokens.
     pub tokens: Tokens,
-    /// Which client certificates count.
+    /// Tracks which client certificates are valid.
     pub trust: Trust,
-    /// Which kinds there are.
+    /// The served kinds.
     pub catalogs: Catalogs,
-    /// Who is asked about writes.
+    /// The admission webhooks.
     pub webhooks: webhooks::Registry,
-    /// API groups that other servers answer for.
+    /// The aggregated API groups.
     pub(crate) aggregation: api_services::Registry,
-    /// What nodes and pods use.
+    /// The cached resource usage of nodes and pods.
     pub(crate) usage: resource_metrics::Asked,
-    /// How those know this one.
+    /// The credentials for requests to extension servers.
     pub(crate) front_proxy: ArcSwapOption<FrontProxy>,
-    /// Counters.
+    /// The server's metrics.
     pub metrics: Metrics,
-    /// What streams of pods share.
+    /// The state shared by pod streams.
     pub streams: Streams,
-    /// The way to what nodes keep.
+    /// The state of the monitoring endpoints.
     pub archive: Archive,
-    /// What `/readyz` and its kin look at.
+    /// The checks behind `/livez`, `/readyz` and `/healthz`.
     pub health: Health,
-    /// Whose requests run.
+    /// API priority and fairness.
     pub flow: Flow,
-    /// Rules about what may be stored.
+    /// The admission policies.
     pub policies: policies::Registry,
-    /// What Services are given.
+    /// The Service address and node port ranges.
     pub pools: Pools,
-    /// Where writers that a quota counts wait for their turn.
+    /// Serializes the writes that are charged to a quota.
     pub lanes: crate::state::quota_locks::QuotaLocks,
-    /// Ends what lasts when the server stops.
+    /// Cancelled at shutdown to end long-running requests.
     pub closing: CancellationToken,
-    /// The CA clients pin, in PEM.
+    /// The CA that clients pin, in PEM.
     pub serving_ca_pem: String,
 }
 
-/// The store, with a `Debug` of its own.
+/// Wraps the store to implement `Debug`.
 #[derive(Clone)]
 pub struct Store(pub Arc<dyn Storage>);
 
@@ -107,12 +107,12 @@ impl std::fmt::Debug for Store {
 }
 
 impl ServerState {
-    /// For what lasts: see [`Lease`].
+    /// Returns the lifetime of a long-running request made with `certificate`.
     pub(crate) fn lease(&self, certificate: Option<&Certificate>) -> Lease {
         self.trust.lease(&self.closing, certificate)
     }
 
-    /// Puts the parts together.
+    /// Creates the shared state.
     #[must_use]
     pub fn new(
         storage: Arc<dyn Storage>,

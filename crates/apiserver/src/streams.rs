@@ -1,9 +1,10 @@
-//! Streams of pods: logs, commands, forwarded ports, proxied requests, from whichever node runs them. Main type: [`Kubelets`], which the node
-//! provides; this side speaks with the client. Spec:
+//! Pod streams: logs, exec, attach, port forwarding and proxying. This module speaks the client's protocol, and the
+//! node provides [`Kubelets`] to reach the pod wherever it runs. See
 //! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#Operations>.
 //!
-//! An upgraded connection lives beside the HTTP server until either side ends it, `IDLE_TIMEOUT` passes without a byte,
-//! or the server stops. Buffers are a few frames in each direction: a slow reader slows the writer.
+//! An upgraded connection runs outside the HTTP server until either side closes it, it is idle for `IDLE_TIMEOUT`, or
+//! the server stops. Only a few frames are buffered in each direction, so a slow reader applies backpressure to the
+//! writer.
 
 pub(crate) mod container;
 pub mod direct;
@@ -44,31 +45,31 @@ use crate::{
     status::ApiError,
 };
 
-/// A stream on which nothing moves for so long has been forgotten: upstream's own number.
+/// An idle stream is closed after this time, as upstream.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4 * 3600);
 
-/// A request for a stream.
+/// An authorized stream request.
 pub(crate) struct Asked<'a> {
     pub(crate) user: Arc<User>,
     pub(crate) verb: Verb,
     pub(crate) target: Target,
     pub(crate) head: &'a Head,
-    /// Not yet read.
+    /// The unread request body.
     pub(crate) body: Incoming,
-    /// The connection itself, once the client has been told that it is no longer HTTP's.
+    /// Resolves to the raw connection after the upgrade response has been sent.
     pub(crate) upgrade: Option<OnUpgrade>,
-    /// How long it may last.
+    /// Ends the stream when the request may no longer continue.
     pub(crate) lease: Lease,
 }
 
-/// Is this what [`answer`] answers?
+/// Returns whether [`handle`] serves this target.
 pub(crate) fn is_stream(target: &Target) -> bool {
     let named = target.sub.map(|sub| sub.name);
     let of_pod = target.kind.plural == "pods" && matches!(named, Some("log" | "exec" | "attach" | "portforward"));
     of_pod || target.is_proxy()
 }
 
-/// Asks webhooks and policies whether somebody may be connected so; logs are only read.
+/// Runs admission webhooks and policies for a CONNECT operation. Logs are exempt because they are read-only.
 async fn connect(shared: &ServerState, asked: &Asked<'_>) -> Result<(), ApiError> {
     let Some(sub) = asked.target.sub.filter(|sub| sub.name != "log") else { return Ok(()) };
     let mut options = json!({ "apiVersion": "v1", "kind": sub.kind });
@@ -100,7 +101,7 @@ async fn connect(shared: &ServerState, asked: &Asked<'_>) -> Result<(), ApiError
     webhooks::consider(shared, &request, (true, false), options).await.map(drop)
 }
 
-/// Answers a request for a stream that was authorized as any other is.
+/// Handles an authorized stream request.
 pub(crate) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
     connect(shared, &asked).await?;
     match asked.target.sub.map(|sub| sub.name) {

@@ -1,4 +1,4 @@
-//! The verbs. Each is one file with one `answer`; none knows a kind by name.
+//! The verb handlers. Each is generic over kinds.
 
 use std::sync::Arc;
 
@@ -33,8 +33,8 @@ pub(crate) mod update;
 mod upsert;
 pub mod watch;
 
-/// Answers an authorized request. Only a GET is in the request's own future: with all that a write may have to do it would be many times as
-/// large, and moved with every request.
+/// Dispatches an authorized request. Every handler except GET is boxed, because a write's future is many times larger
+/// and would be moved with every request.
 pub(crate) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     if std::ptr::eq(request.target.kind, &BINDING) {
         return Box::pin(binding::answer(shared, request)).await;

@@ -1,5 +1,5 @@
-//! Prints what an RBAC decision and a token verification cost. Run with `--profile fast` or `--release`.
-#![allow(clippy::unwrap_used, reason = "a measurement, not a service")]
+//! Benchmarks RBAC decisions and token verification. Run with `--profile fast` or `--release`.
+#![allow(clippy::unwrap_used, reason = "a benchmark may panic")]
 
 use std::time::{Duration, Instant};
 
@@ -27,7 +27,7 @@ fn main() {
     let allowed = Attributes::resource(&user, "update", "", "configmaps", "default", "x");
     println!("allowed: {:?}", time(|| assert!(index.authorize(&allowed).is_allowed())));
     let refused = Attributes::resource(&user, "update", "", "nodes", "", "x");
-    println!("refused: {:?}", time(|| assert!(!index.authorize(&refused).is_allowed())));
+    println!("denied: {:?}", time(|| assert!(!index.authorize(&refused).is_allowed())));
 
     let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem();
     let signer = Signer::from_pem(&key, "https://issuer").unwrap();
@@ -37,7 +37,7 @@ fn main() {
     let token = signer.mint(&spec.claims("default", account, None, "id", 0)).unwrap();
     let mut cache = TokenCache::default();
     println!("verify: {:?}", time(|| _ = verifier.verify(&token, &[], 1).unwrap()));
-    println!("verify, remembered: {:?}", time(|| _ = cache.verify(&verifier, &token, &[], 1).unwrap()));
+    println!("verify, cached: {:?}", time(|| _ = cache.verify(&verifier, &token, &[], 1).unwrap()));
 }
 
 fn time(mut run: impl FnMut()) -> Duration {

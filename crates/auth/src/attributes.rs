@@ -1,38 +1,39 @@
-//! What a request asks for, as authorization sees it. Main types: [`RequestInfo`] (parsed) and [`Attributes`] (with the user).
-//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/authorization/#review-your-request-attributes>.
+//! The request attributes that authorization evaluates. [`RequestInfo`] parses them, and [`Attributes`] adds the user.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/authorization/#review-your-request-attributes>.
 
 use crate::User;
 
-/// A request as authorization sees it; borrowed, since one is made for each request.
+/// The attributes of a request. They are borrowed because one is built for every request.
 #[derive(Clone, Copy, Debug)]
 pub struct Attributes<'a> {
-    /// Who asks.
+    /// The requesting user.
     pub user: &'a User,
-    /// `get`, `list`, `create`, ...; for other paths the method in lower case.
+    /// The API verb, or the lower-case HTTP method for a non-resource request.
     pub verb: &'a str,
-    /// Whether it is about resources; else only `verb` and `path` count.
+    /// Whether this is a resource request. If not, only `verb` and `path` apply.
     pub is_resource: bool,
     /// API group; empty for the core group.
     pub group: &'a str,
     /// API version.
     pub version: &'a str,
-    /// Resource, plural.
+    /// The plural resource name.
     pub resource: &'a str,
-    /// Part of the resource, or empty.
+    /// The subresource, or empty.
     pub subresource: &'a str,
     /// Namespace, or empty for cluster scope.
     pub namespace: &'a str,
     /// Name, or empty.
     pub name: &'a str,
-    /// Path of the request.
+    /// The request path.
     pub path: &'a str,
-    /// Field selector as the client wrote it, or empty.
+    /// The raw field selector, or empty.
     pub field_selector: &'a str,
-    /// Label selector as the client wrote it, or empty.
+    /// The raw label selector, or empty.
     pub label_selector: &'a str,
 }
 
-/// Method and path of a request, taken apart.
+/// The attributes parsed from a request's method, path and query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestInfo {
     /// See [`Attributes::verb`].
@@ -59,21 +60,21 @@ pub struct RequestInfo {
     pub label_selector: String,
 }
 
-/// Verbs on several objects at once, which selectors narrow.
+/// The collection verbs, to which selectors apply.
 const SELECTING: [&str; 3] = ["list", "watch", "deletecollection"];
 
-/// Subresources of a namespace; anything else after its name is a resource within it.
+/// The subresources of a namespace. Any other segment after its name is a namespaced resource.
 const NAMESPACE_SUBRESOURCES: &[&str] = &["status", "finalize"];
 
 impl<'a> Attributes<'a> {
-    /// A request for a path that is no resource.
+    /// Builds the attributes of a non-resource request.
     #[must_use]
     pub const fn path(user: &'a User, verb: &'a str, path: &'a str) -> Self {
         let none = Self::resource(user, verb, "", "", "", "");
         Self { is_resource: false, path, ..none }
     }
 
-    /// A request for a resource.
+    /// Builds the attributes of a resource request.
     #[must_use]
     pub const fn resource(
         user: &'a User,
@@ -99,7 +100,7 @@ impl<'a> Attributes<'a> {
         }
     }
 
-    /// What the user may not do, in Kubernetes' words.
+    /// Returns upstream's message for a denial of this request.
     #[must_use]
     pub fn forbidden(&self) -> String {
         let quote = |text: &str| api::gotext::quote(text);
@@ -118,8 +119,8 @@ impl<'a> Attributes<'a> {
         escape(&format!("User {user} cannot {verb} resource {resource} in API group {} {scope}", quote(self.group)))
     }
 
-    /// The same with the selectors of a query. They count only where several objects are asked for; a read of one that its
-    /// name alone selects is a read of that one.
+    /// Adds the query's selectors, which apply only to collection verbs. A list or watch that selects one name is
+    /// authorized as a request for that name.
     #[must_use]
     pub fn selecting(self, fields: &'a str, labels: &'a str) -> Self {
         if !SELECTING.contains(&self.verb) {
@@ -129,26 +130,27 @@ impl<'a> Attributes<'a> {
         Self { name, field_selector: fields, label_selector: labels, ..self }
     }
 
-    /// The value that the field selector demands of a field.
+    /// Returns the value that the field selector requires for `field`.
     #[must_use]
     pub fn selected(&self, field: &str) -> Option<&'a str> {
         selected(self.field_selector, field)
     }
 }
 
-/// Names come from the user: none may be taken for markup where a browser shows the message.
+/// Escapes HTML, because names come from the user and a browser may display the message.
 fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
-/// The one object that a LIST or a watch reads. Never of a DELETE: who may delete one object may not delete a collection.
+/// Returns the single name that a list or watch selects. This never applies to a delete: permission to delete one
+/// object does not allow `deletecollection`.
 fn sole_name<'a>(verb: &str, fields: &'a str) -> &'a str {
     let name = selected(fields, "metadata.name").filter(|name| api::names::path_segment(name).is_empty());
     if matches!(verb, "list" | "watch") { name.unwrap_or_default() } else { "" }
 }
 
-/// Escaped separators within values need no care: a term that begins after one has an escaped `=`, or the selector is
-/// malformed and the request refused.
+/// Escaped separators in values need no special handling. A term that starts after one has an escaped `=`, or else the
+/// selector is malformed and the request is rejected.
 fn selected<'a>(selector: &'a str, field: &str) -> Option<&'a str> {
     selector.split(',').find_map(|term| {
         let (name, value) = term.split_once('=')?;
@@ -158,7 +160,7 @@ fn selected<'a>(selector: &'a str, field: &str) -> Option<&'a str> {
 }
 
 impl RequestInfo {
-    /// Takes a request apart. `query` holds decoded pairs; `path` is decoded and without query.
+    /// Parses a request. `query` holds decoded pairs, and `path` is decoded and has no query string.
     #[must_use]
     pub fn parse(method: &str, path: &str, query: &[(&str, &str)]) -> Self {
         let mut info = Self { verb: method.to_ascii_lowercase(), path: path.to_owned(), ..Self::default() };
@@ -177,7 +179,7 @@ impl RequestInfo {
         info
     }
 
-    /// The same with its user.
+    /// Returns the attributes of this request when made by `user`.
     #[must_use]
     pub fn attributes<'a>(&'a self, user: &'a User) -> Attributes<'a> {
         Attributes {
@@ -196,7 +198,7 @@ impl RequestInfo {
         }
     }
 
-    /// Notes group and version; tells the rest of the path, if any, and whether it has the old `watch/` prefix.
+    /// Sets the group and version. Returns the rest of the path, if any, and whether it had the legacy `watch/` prefix.
     fn versioned<'p, 's>(&mut self, group: &str, version: &str, rest: &'p [&'s str]) -> Option<(&'p [&'s str], bool)> {
         let (rest, watch) = match rest {
             ["watch", rest @ ..] => (rest, true),
@@ -264,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn takes_resource_requests_apart() {
+    fn parses_resource_requests() {
         check("GET", "/api/v1/namespaces", &[], ["list", "", "namespaces", "", "", ""]);
         check("GET", "/api/v1/namespaces/a", &[], ["get", "", "namespaces", "", "a", "a"]);
         check("PUT", "/api/v1/namespaces/a/finalize", &[], ["update", "", "namespaces", "finalize", "a", "a"]);
@@ -280,14 +282,14 @@ mod tests {
     }
 
     #[test]
-    fn other_paths_are_no_resources() {
+    fn parses_non_resource_requests() {
         for path in ["/", "/api", "/api/v1", "/apis/apps/v1", "/healthz", "/openapi/v3"] {
             assert!(!RequestInfo::parse("GET", path, &[]).is_resource, "{path}");
         }
     }
 
     #[test]
-    fn a_selector_names_one_object_to_read_and_none_to_write() {
+    fn name_selector_applies_to_reads_only() {
         let user = User::new("x", &[]);
         let check = |verb: &str, fields: &str, expect: [&str; 2]| {
             let asked = Attributes::resource(&user, verb, "", "secrets", "a", "").selecting(fields, "");
@@ -303,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_worded_as_upstream() {
+    fn denial_messages_match_upstream() {
         let user = User::new("x", &[]);
         let check = |attributes: Attributes<'_>, expect: &str| assert_eq!(attributes.forbidden(), expect);
         check(

@@ -1,6 +1,6 @@
-//! The roles and bindings a cluster starts with, and how they are kept up to date.
-//! Main types: [`RoleRow`], [`BindingRow`], [`Change`]. Spec:
-//! <https://kubernetes.io/docs/reference/access-authn-authz/rbac/#default-roles-and-role-bindings>.
+//! The default roles and bindings, and their reconciliation.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/rbac/#default-roles-and-role-bindings>.
 
 pub mod controllers;
 pub mod render;
@@ -9,28 +9,28 @@ pub mod users;
 
 pub use render::{Change, desired, missing};
 
-/// Label of everything here.
+/// The label on every default role and binding.
 pub const LABEL: (&str, &str) = ("kubernetes.io/bootstrapping", "rbac-defaults");
 
-/// Annotation that, set to `false`, keeps an object as it is.
+/// Setting this annotation to `false` excludes an object from reconciliation.
 pub const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
-/// A role in one line per rule.
+/// The definition of a default role.
 #[derive(Clone, Copy, Debug)]
 pub struct RoleRow {
     /// Namespace of a Role; empty for a ClusterRole.
     pub namespace: &'static str,
-    /// Name.
+    /// The role's name.
     pub name: &'static str,
-    /// `admin`, `edit` or `view`: the role this one is part of; empty for none.
+    /// The aggregated role (`admin`, `edit` or `view`) that includes this one, or empty.
     pub part_of: &'static str,
-    /// `admin`, `edit` or `view`: this role is made of all that are part of it; empty for an ordinary role.
+    /// For an aggregated role, the name (`admin`, `edit` or `view`) that its parts aggregate to. Empty otherwise.
     pub made_of: &'static str,
-    /// What it grants.
+    /// The permissions that it grants.
     pub rules: &'static [RuleRow],
 }
 
-/// A rule; lists are separated by commas, and the core group is the empty word.
+/// The definition of a policy rule. Lists are comma-separated, and the core group is the empty string.
 #[derive(Clone, Copy, Debug)]
 pub struct RuleRow {
     /// Verbs.
@@ -39,26 +39,26 @@ pub struct RuleRow {
     pub groups: &'static str,
     /// Resources.
     pub resources: &'static str,
-    /// Names; empty for all.
+    /// Resource names. Empty means all.
     pub names: &'static str,
-    /// Paths instead of groups and resources; empty for none.
+    /// Non-resource URLs, used instead of groups and resources. Empty for a resource rule.
     pub urls: &'static str,
 }
 
-/// A binding of a role of the same name, unless it says another.
+/// The definition of a default binding.
 #[derive(Clone, Copy, Debug)]
 pub struct BindingRow {
     /// Namespace of a RoleBinding; empty for a ClusterRoleBinding.
     pub namespace: &'static str,
-    /// Name.
+    /// The binding's name.
     pub name: &'static str,
-    /// Role (in a namespace) or ClusterRole (cluster-wide) it grants.
+    /// The Role (if namespaced) or ClusterRole that it grants.
     pub role: &'static str,
-    /// Kind (`User`, `Group`, `ServiceAccount` of kube-system) and name.
+    /// The kind (`User`, `Group`, or `ServiceAccount` in kube-system) and name of each subject.
     pub subjects: &'static [(&'static str, &'static str)],
 }
 
-/// Group of requests for certificates.
+/// The API group of CertificateSigningRequests.
 const CERTIFICATES: &str = "certificates.k8s.io";
 
 const fn on(verbs: &'static str, groups: &'static str, resources: &'static str) -> RuleRow {
@@ -81,7 +81,7 @@ const READ: &str = "get,list,watch";
 const WRITE: &str = "create,delete,deletecollection,patch,update";
 const READ_WRITE: &str = "create,delete,deletecollection,get,list,patch,update,watch";
 
-/// Writing events of either group.
+/// Permission to write Events in both API groups.
 const EVENTS: RuleRow = on("create,patch,update", ",events.k8s.io", "events");
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What a verified client certificate says, and whether it still counts. Main types: [`Certificate`], [`Revoked`].
+//! Parses verified client certificates and checks them for revocation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,32 +11,32 @@ use crate::user::{CertificateError, User};
 /// A client certificate that TLS has verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
-    /// Whom it names.
+    /// The user that it identifies.
     pub user: Arc<User>,
-    /// Hash of all of it (SHA-256, hexadecimal): its credential id.
+    /// The credential ID: the certificate's SHA-256 hash in hexadecimal.
     pub id: String,
-    /// Valid from this second on (Unix time).
+    /// The start of its validity, in Unix seconds.
     pub from: i64,
-    /// Valid until this second.
+    /// The end of its validity, in Unix seconds.
     pub until: i64,
-    /// Key identifier of the authority that signed it (RFC 5280 §4.2.1.1); empty where it tells none.
+    /// The authority key identifier (RFC 5280 §4.2.1.1), or empty if it has none.
     pub authority: Vec<u8>,
 }
 
-/// Certificates that count no more although they are valid.
+/// The revoked client certificates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Revoked {
-    /// Of these users, those that are valid from before that second on (Unix time).
+    /// For each user, certificates whose validity starts before this Unix time are revoked.
     pub users: BTreeMap<String, i64>,
-    /// Those of these ids.
+    /// The credential IDs of individually revoked certificates.
     pub certificates: BTreeSet<String>,
 }
 
 impl Certificate {
-    /// Reads a **verified** certificate (DER).
+    /// Parses a **verified** DER certificate.
     ///
     /// # Errors
-    /// [`CertificateError`] where it names no user.
+    /// [`CertificateError`] if it does not identify a user.
     pub fn read(der: &[u8]) -> Result<Self, CertificateError> {
         let id = id(der);
         let user = Arc::new(User::from_certificate(der, &id)?);
@@ -52,7 +52,7 @@ impl Certificate {
 }
 
 impl Revoked {
-    /// Whether this one counts no more.
+    /// Returns whether the certificate is revoked.
     #[must_use]
     pub fn covers(&self, certificate: &Certificate) -> bool {
         self.certificates.contains(&certificate.id)
@@ -60,13 +60,13 @@ impl Revoked {
     }
 }
 
-/// The credential id of a certificate (DER).
+/// Returns the credential ID of a DER certificate.
 #[must_use]
 pub fn id(der: &[u8]) -> String {
     Sha256::digest(der).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The key identifier that certificates signed by this authority (DER) name; empty where it has none.
+/// Returns the subject key identifier of a DER CA certificate, or empty if it has none.
 #[must_use]
 pub fn key_id(authority: &[u8]) -> Vec<u8> {
     let Ok((_, read)) = X509Certificate::from_der(authority) else { return Vec::new() };
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_revoked_by_its_id_or_with_all_older_ones_of_its_user() {
+    fn revokes_by_id_or_by_user_and_time() {
         let certificate = |user: &str, id: &str, from| Certificate {
             user: Arc::new(User::new(user, &[])),
             id: id.into(),
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_names_the_key_of_its_authority() {
+    fn reads_authority_key_identifier() {
         use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
         let authority = || {
             let mut params = CertificateParams::default();

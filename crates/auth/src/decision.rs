@@ -1,81 +1,82 @@
-//! What an authorizer answers, and how several are asked in turn. Main types: [`Decision`], [`Authorizer`], [`Chain`].
-//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/authorization/>.
+//! Authorization decisions, the [`Authorizer`] trait and the authorizer [`Chain`].
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/authorization/>.
 
 use crate::{Attributes, user::MASTERS};
 
-/// May he?
+/// An authorizer's decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Yes.
+    /// Allow the request.
     Allow,
-    /// No, whatever others say.
+    /// Deny the request without consulting further authorizers.
     Deny,
-    /// Ask the next; no, if there is none.
+    /// Defer to the next authorizer. If there is none, the request is denied.
     NoOpinion,
 }
 
-/// A decision and what led to it.
+/// A decision and its reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// May he?
+    /// The decision.
     pub decision: Decision,
-    /// Why, for the audit log and for the refused user; may be empty.
+    /// The reason, for logs and for the denied user. May be empty.
     pub reason: String,
 }
 
-/// Somebody to ask.
+/// Decides whether requests are allowed.
 pub trait Authorizer {
-    /// May this request be made?
+    /// Evaluates a request.
     fn authorize(&self, request: &Attributes<'_>) -> Answer;
 }
 
-/// Asks in turn until one has an opinion.
+/// Runs authorizers in order until one has an opinion.
 #[derive(Clone, Copy)]
 pub struct Chain<'a>(pub &'a [&'a dyn Authorizer]);
 
-/// Lets `system:masters` do everything.
+/// Allows `system:masters` to do everything.
 #[derive(Clone, Copy, Debug)]
 pub struct Masters;
 
-/// Lets everybody, known or not, see that the server lives and which version it is.
+/// Allows everyone, including anonymous users, to read the health and version endpoints.
 #[derive(Clone, Copy, Debug)]
 pub struct AlwaysAllowed;
 
-/// Lets whoever may read pods or nodes read what they use. No role says so: one of metrics-server's own would be in the way of who
-/// installs that, and roles that people have stay as they are.
+/// Allows users who can read pods or nodes to read their metrics. This is not a role, because a role would conflict
+/// with installing metrics-server, and existing roles must not change.
 #[derive(Clone, Copy)]
 pub struct Usage<'a>(pub &'a dyn Authorizer);
 
-/// Paths open to everybody, with everything below them where they end in `/`.
+/// Paths that everyone may read. A trailing `/` matches everything below the path.
 const OPEN_PATHS: &[&str] =
     &["/healthz", "/healthz/", "/livez", "/livez/", "/readyz", "/readyz/", "/version", "/version/"];
 
 impl Answer {
-    /// Yes.
+    /// Allows the request.
     #[must_use]
     pub fn allow(reason: impl Into<String>) -> Self {
         Self { decision: Decision::Allow, reason: reason.into() }
     }
 
-    /// No, whatever others say.
+    /// Denies the request without consulting further authorizers.
     #[must_use]
     pub fn deny(reason: impl Into<String>) -> Self {
         Self { decision: Decision::Deny, reason: reason.into() }
     }
 
-    /// Ask the next.
+    /// Defers to the next authorizer.
     #[must_use]
     pub fn no_opinion(reason: impl Into<String>) -> Self {
         Self { decision: Decision::NoOpinion, reason: reason.into() }
     }
 
-    /// Whether the request may go on.
+    /// Returns whether the request is allowed.
     #[must_use]
     pub fn is_allowed(&self) -> bool {
         self.decision == Decision::Allow
     }
 
-    /// What the refused user reads after `<resource> is forbidden: `.
+    /// Returns the denial message that follows `<resource> is forbidden: `.
     #[must_use]
     pub fn message(&self, request: &Attributes<'_>) -> String {
         let what = request.forbidden();
@@ -122,7 +123,7 @@ impl Authorizer for AlwaysAllowed {
 
 impl std::fmt::Debug for Usage<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Usage")
+        f.write_str("MetricsAuthorizer")
     }
 }
 
@@ -152,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn anonymous_reads_health_and_version_only() {
+    fn anonymous_reads_only_health_and_version() {
         let nobody = User::anonymous();
         check(&nobody, "/livez", true);
         check(&nobody, "/readyz/etcd", true);

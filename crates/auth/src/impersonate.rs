@@ -1,6 +1,6 @@
-//! Acting as somebody else: whom the `Impersonate-*` headers ask for, and which permissions that takes.
-//! Main type: [`Impersonation`]; the ways to be allowed are `modes`. Spec:
-//! <https://kubernetes.io/docs/reference/access-authn-authz/user-impersonation/>.
+//! Parses the `Impersonate-*` headers and authorizes the impersonation.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/user-impersonation/>.
 
 mod modes;
 
@@ -10,48 +10,48 @@ use api::gotext::quote;
 
 use crate::{Attributes, Authorizer, User};
 
-/// Values one request may ask for; more is refused unread. Each costs an authorization.
+/// Maximum number of impersonated values per request. Each costs an authorization check, so more are rejected up front.
 pub const VALUES_MAX: usize = 512;
 
 const PREFIX: &str = "impersonate-";
 
 const EXTRA: &str = "impersonate-extra-";
 
-/// Whom a request asks to act as, as its headers say it; they name a user.
+/// The user that a request's headers ask to impersonate. The user name is never empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Impersonation(User);
 
-/// Why a request may not act as somebody else.
+/// The reason that an impersonation is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ImpersonationError {
-    /// 400: groups, uid or extras come without a user.
+    /// 400: groups, a UID or extras were given without a user.
     #[error("requested {0} without impersonating a user name")]
     NoUser(String),
-    /// 400: too much asked for.
+    /// 400: too many values.
     #[error("{0} values to impersonate, at most {VALUES_MAX} are allowed")]
     TooMany(usize),
-    /// 400: nobody can tell whom this means.
-    #[error("the value of header {0:?} is no UTF-8 text")]
+    /// 400: a header is not valid UTF-8.
+    #[error("the value of header {0:?} is not valid UTF-8")]
     Unreadable(String),
-    /// 403: the message, and what it is about.
+    /// 403: a permission is missing.
     #[error("{message}")]
     Forbidden {
-        /// API group of what is forbidden.
+        /// The API group of the denied request.
         group: String,
-        /// Its resource, plural; empty for a path.
+        /// The plural resource name, or empty for a non-resource request.
         resource: String,
-        /// Its name.
+        /// The object name.
         name: String,
-        /// For the user.
+        /// The message for the user.
         message: String,
     },
 }
 
 impl Impersonation {
-    /// Reads the headers (names in lower case); `None` if nobody is to be impersonated.
+    /// Parses headers with lower-case names. Returns `None` if there is no impersonation.
     ///
     /// # Errors
-    /// Where they make no sense: a request must never be carried out as anybody but whom it names.
+    /// Fails on invalid headers, because a request must never run as a user other than the one it names.
     pub fn from_headers<'a>(
         headers: impl Iterator<Item = (&'a str, &'a [u8])>,
     ) -> Result<Option<Self>, ImpersonationError> {
@@ -60,7 +60,7 @@ impl Impersonation {
             count += 1;
             let value = std::str::from_utf8(value).map_err(|_| ImpersonationError::Unreadable(name.to_owned()))?;
             match name {
-                // Of several, the first counts.
+                // If a header is repeated, the first value wins.
                 "impersonate-user" if wanted.name.is_empty() => value.clone_into(&mut wanted.name),
                 "impersonate-uid" if wanted.uid.is_empty() => value.clone_into(&mut wanted.uid),
                 "impersonate-group" => wanted.groups.push(value.to_owned()),
@@ -81,16 +81,16 @@ impl Impersonation {
         }
     }
 
-    /// The user to act as, if the one who makes this request may make it as him.
+    /// Returns the impersonated user if the requester may make this request as that user.
     ///
     /// # Errors
-    /// [`ImpersonationError::Forbidden`] with the first permission that is missing.
+    /// [`ImpersonationError::Forbidden`] with the first missing permission.
     pub fn decide(&self, request: &Attributes<'_>, authorizer: &dyn Authorizer) -> Result<User, ImpersonationError> {
         modes::decide(&self.0, request, authorizer)
     }
 }
 
-/// The user as upstream's message has him, which is how Go prints its type.
+/// Formats the user as in upstream's message, which uses Go's struct syntax.
 fn printed(user: &User) -> String {
     let list = |items: &[String]| items.iter().map(|item| quote(item)).collect::<Vec<_>>().join(", ");
     let mut text = format!("&user.DefaultInfo{{Name:\"\", UID:{}, Groups:[]string", quote(&user.uid));
@@ -107,7 +107,7 @@ fn printed(user: &User) -> String {
     text
 }
 
-/// Percent-decoding of a header's name; what is no valid encoding stays as it is.
+/// Percent-decodes a header name. An invalid encoding is returned unchanged.
 fn unescape(key: &str) -> String {
     let (mut bytes, mut rest) = (Vec::with_capacity(key.len()), key.as_bytes());
     while let [first, after @ ..] = rest {

@@ -1,5 +1,4 @@
-//! Who is it, and may he? Authentication and authorization as pure decisions: time, keys and stored objects come in
-//! as arguments.
+//! Authentication and authorization as pure functions. Time, keys and stored objects are passed in as arguments.
 
 pub mod attributes;
 pub mod bootstrap;

@@ -1,6 +1,7 @@
-//! What a kubelet may do: see and change what belongs to the pods bound to its node, and nothing else.
-//! Main types: [`NodeAuthorizer`], [`NodeIndex`] (which node uses what) and [`restriction`] (what it may write).
-//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/node/>.
+//! The node authorizer, which limits a kubelet to the objects related to the pods on its node. [`NodeIndex`] tracks
+//! those relations, and [`restriction`] limits what a kubelet may write.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/node/>.
 
 pub mod audience;
 pub mod index;
@@ -15,19 +16,19 @@ use crate::{
     rbac::Rule,
 };
 
-/// Namespace of the nodes' leases.
+/// The namespace of node Leases.
 pub const LEASE_NAMESPACE: &str = "kube-node-lease";
 
-/// Answers for kubelets; has no opinion on others.
+/// Authorizes kubelets. Has no opinion on other users.
 #[derive(Debug)]
 pub struct NodeAuthorizer<'a> {
-    /// Which node uses what.
+    /// The objects that each node uses.
     pub index: &'a NodeIndex,
-    /// What any kubelet may do: [`static_rules`], made once.
+    /// The permissions of every kubelet, from [`static_rules`].
     pub rules: &'a [Rule],
 }
 
-/// Rules that do not depend on the node.
+/// Returns the rules that do not depend on the node.
 #[must_use]
 pub fn static_rules() -> Vec<Rule> {
     let rule = |row: &crate::bootstrap::RuleRow| Rule {
@@ -67,7 +68,7 @@ impl NodeAuthorizer<'_> {
         if self.rules.iter().any(|rule| rule.allows(request)) { Answer::allow("") } else { Answer::no_opinion("") }
     }
 
-    /// How large a claim's volume has become.
+    /// Authorizes access to a claim's status, where the kubelet reports volume expansion.
     fn claim_status(&self, node: &str, request: &Attributes<'_>) -> Answer {
         match request.verb {
             "get" | "update" | "patch" if !request.name.is_empty() => self.related(node, request),
@@ -75,7 +76,7 @@ impl NodeAuthorizer<'_> {
         }
     }
 
-    /// Which drivers of storage a node has.
+    /// Authorizes access to the node's own CSINode.
     fn drivers(&self, node: &str, request: &Attributes<'_>) -> Answer {
         match request.verb == "create" || request.name == node {
             true => self.by_rules(request),
@@ -90,7 +91,7 @@ impl NodeAuthorizer<'_> {
         }
     }
 
-    /// The devices of a pod of the node.
+    /// Authorizes reading the ResourceClaim of a pod on the node.
     fn device_claim(&self, node: &str, request: &Attributes<'_>) -> Answer {
         match (request.verb, request.subresource, request.name) {
             ("get", "", name) if !name.is_empty() => self.related(node, request),
@@ -116,7 +117,7 @@ impl NodeAuthorizer<'_> {
         self.related(node, request)
     }
 
-    /// The volume of a claim that a pod of the node refers to.
+    /// Authorizes reading the PersistentVolume of a claim that a pod on the node uses.
     fn volume(&self, node: &str, request: &Attributes<'_>) -> Answer {
         let reads = matches!(request.verb, "get" | "list" | "watch") && request.subresource.is_empty();
         match reads && !request.name.is_empty() && self.index.uses_volume(node, request.name) {
@@ -153,7 +154,7 @@ impl NodeAuthorizer<'_> {
 
 fn own_node(node: &str, request: &Attributes<'_>) -> Answer {
     match (request.subresource, request.verb, request.name) {
-        // Which node it writes is for NodeRestriction to see.
+        // NodeRestriction checks which node is written.
         ("", "create" | "update" | "patch", _) | ("status", "update" | "patch", _) => Answer::allow(""),
         ("", "get" | "list" | "watch", name) if name == node => Answer::allow(""),
         ("", "get" | "list" | "watch", "") => {
@@ -166,7 +167,7 @@ fn own_node(node: &str, request: &Attributes<'_>) -> Answer {
     }
 }
 
-/// Devices that drivers offer on the node. Whose a slice is that it writes is for NodeRestriction to see.
+/// Authorizes access to ResourceSlices. NodeRestriction checks that a written slice belongs to the node.
 fn slice(node: &str, request: &Attributes<'_>) -> Answer {
     match (request.subresource, request.verb) {
         ("", "create" | "update" | "patch" | "delete") => Answer::allow(""),

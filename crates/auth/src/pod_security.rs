@@ -1,6 +1,7 @@
-//! What a pod may be, by its namespace's labels: the Pod Security Standards. Main types: [`Policy`] and [`Settings`]; the
-//! decisions are [`review`]'s, the checks are in the table of [`checks`]. Spec:
-//! <https://kubernetes.io/docs/concepts/security/pod-security-standards/>,
+//! The Pod Security Standards, selected by namespace labels. [`review`] makes the admission decisions, using the table
+//! in [`checks`].
+//!
+//! See <https://kubernetes.io/docs/concepts/security/pod-security-standards/> and
 //! <https://kubernetes.io/docs/concepts/security/pod-security-admission/>.
 
 pub mod checks;
@@ -17,62 +18,62 @@ pub use existing::Existing;
 pub use review::{Verdict, judge, namespace};
 pub use settings::{Defaults, Exemptions, Settings};
 
-/// How much a pod may do, the freest first.
+/// A pod security level, least restrictive first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
-    /// Everything.
+    /// Unrestricted.
     #[default]
     Privileged,
-    /// Nothing that is known to lead out of the container.
+    /// Prevents known privilege escalations.
     Baseline,
-    /// Only what a hardened pod does.
+    /// Requires pod hardening best practices.
     Restricted,
 }
 
-/// As of which version of Kubernetes a level is meant.
+/// The Kubernetes version whose definition of a level applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Version {
     /// `v1.N`.
     Minor(u32),
-    /// That of this server.
+    /// This server's version.
     #[default]
     Latest,
 }
 
-/// A level as of a version; printed as `restricted:latest`.
+/// A level at a version, printed as `restricted:latest`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LevelVersion {
-    /// How much.
+    /// The level.
     pub level: Level,
-    /// As of when.
+    /// The version.
     pub version: Version,
 }
 
-/// What holds in a namespace.
+/// The pod security policy of a namespace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
-    /// Pods that break it are refused.
+    /// Violating pods are rejected.
     pub enforce: LevelVersion,
-    /// Whoever breaks it is noted.
+    /// Violations are logged.
     pub audit: LevelVersion,
-    /// Whoever breaks it is told.
+    /// Violations produce a warning for the client.
     pub warn: LevelVersion,
 }
 
 impl Level {
-    /// All of them, as labels write them.
+    /// All levels with their label values.
     const ALL: [(&str, Self); 3] =
         [("privileged", Self::Privileged), ("baseline", Self::Baseline), ("restricted", Self::Restricted)];
 
-    /// The level of this name.
+    /// Parses a level name.
     #[must_use]
     pub fn of(text: &str) -> Option<Self> {
         Self::ALL.iter().find(|(name, _)| *name == text).map(|(_, level)| *level)
     }
 
-    /// As in labels.
+    /// Returns the label value.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         Self::ALL[self as usize].0
@@ -80,7 +81,7 @@ impl Level {
 }
 
 impl Version {
-    /// The version that `latest` or `v1.N` means.
+    /// Parses `latest` or `v1.N`.
     #[must_use]
     pub fn of(text: &str) -> Option<Self> {
         if text == "latest" {
@@ -122,7 +123,7 @@ impl fmt::Display for LevelVersion {
 }
 
 impl Policy {
-    /// Whether nothing is asked of anybody.
+    /// Returns whether all three modes are `privileged`.
     #[must_use]
     pub fn is_privileged(&self) -> bool {
         [self.enforce, self.audit, self.warn].iter().all(|one| one.level == Level::Privileged)

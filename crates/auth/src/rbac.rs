@@ -1,5 +1,6 @@
-//! Role-based access control. Main type: [`RbacIndex`], fed with role and binding objects as they change.
-//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/rbac/>.
+//! Role-based access control. [`RbacIndex`] is updated as roles and bindings change.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/rbac/>.
 
 pub mod aggregate;
 pub mod escalation;
@@ -34,7 +35,7 @@ impl Authorizer for RbacIndex {
     }
 }
 
-/// Several messages as one, each once.
+/// Joins messages, removing duplicates.
 fn joined(mut messages: Vec<String>) -> String {
     let mut seen = std::collections::HashSet::new();
     messages.retain(|message| seen.insert(message.clone()));

@@ -1,6 +1,7 @@
-//! Answers to the review kinds: who am I, whose token is this, may somebody do this, what may I do.
-//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/authorization/#checking-api-access>.
-//! Each takes the review as sent and gives it back with its `status`.
+//! Evaluates SelfSubjectReview, TokenReview and the access and rules reviews. Each function returns the review with its
+//! `status` set.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/authorization/#checking-api-access>.
 
 use api::{
     field::{Errors, Path},
@@ -14,14 +15,14 @@ mod selectors;
 
 use selectors::Selectors;
 
-/// SelfSubjectReview: the asking user.
+/// Evaluates a SelfSubjectReview, which returns the requesting user.
 #[must_use]
 pub fn self_subject(mut review: Value, user: &User) -> Value {
     review["status"] = json!({ "userInfo": user.to_value() });
     review
 }
 
-/// TokenReview: the token's user and the audiences it holds for, or why it names none.
+/// Completes a TokenReview with the token's user and audiences, or with the error.
 #[must_use]
 pub fn token(mut review: Value, found: Result<(&User, &[String]), &str>) -> Value {
     review["status"] = match found {
@@ -33,20 +34,20 @@ pub fn token(mut review: Value, found: Result<(&User, &[String]), &str>) -> Valu
     review
 }
 
-/// SelfSubjectAccessReview: whether the asking user may do this.
+/// Evaluates a SelfSubjectAccessReview for the requesting user.
 #[must_use]
 pub fn self_access(review: Value, user: &User, authorizer: &dyn Authorizer) -> Value {
     access(review, user, authorizer)
 }
 
-/// SubjectAccessReview and LocalSubjectAccessReview: whether the user in its `spec` may do this.
+/// Evaluates a SubjectAccessReview or LocalSubjectAccessReview for the user in its `spec`.
 #[must_use]
 pub fn subject_access(review: Value, authorizer: &dyn Authorizer) -> Value {
     let user = subject(&review);
     access(review, &user, authorizer)
 }
 
-/// SelfSubjectRulesReview: all that the user may do in the namespace of its `spec`.
+/// Evaluates a SelfSubjectRulesReview, which lists the user's permissions in a namespace.
 #[must_use]
 pub fn self_rules(mut review: Value, user: &User, index: &RbacIndex) -> Value {
     let (rules, errors) = index.rules_for(user, text(&review, "/spec/namespace"));
@@ -61,7 +62,7 @@ pub fn self_rules(mut review: Value, user: &User, index: &RbacIndex) -> Value {
     review
 }
 
-/// What is wrong with an access review of this kind: upstream's field errors.
+/// Validates an access review, with upstream's field errors.
 pub fn validate_access(review: &Value, kind: &str, errors: &mut Errors) {
     let spec = Path::new("spec");
     let part = |name: &str| review.pointer(&format!("/spec/{name}")).filter(|part| part.is_object());
@@ -93,7 +94,7 @@ pub fn validate_access(review: &Value, kind: &str, errors: &mut Errors) {
     }
 }
 
-/// A question is no object: it has no metadata, but for the namespace of a local one.
+/// A review has no metadata, except for the namespace of a local review.
 fn validate_metadata(review: &Value, local: bool, errors: &mut Errors) {
     let says = |name: &str, value: &Value| !(is_empty(value) || local && name == "namespace");
     if entries(review, "/metadata").any(|(name, value)| says(name, value)) {
@@ -112,7 +113,7 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// A local question stays within its namespace.
+/// A local review is confined to its namespace.
 fn validate_local(review: &Value, (resource, path): (Option<&Value>, Option<&Value>), errors: &mut Errors) {
     let spec = Path::new("spec");
     let (asked, own) = (resource.map(|of| text(of, "/namespace")), text(review, "/metadata/namespace"));
@@ -181,7 +182,7 @@ mod tests {
     use crate::decision::Masters;
 
     #[test]
-    fn answers_access_reviews_for_the_user_asked_about() {
+    fn evaluates_access_review_for_its_subject() {
         let check = |groups: Value, expect: bool| {
             let review = json!({ "spec": { "user": "x", "groups": groups,
                 "resourceAttributes": { "verb": "get", "resource": "pods" } } });
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_what_a_user_may_do() {
+    fn lists_users_rules() {
         let mut index = RbacIndex::new();
         index.put(&json!({ "kind": "ClusterRole", "metadata": { "name": "r" },
             "rules": [{ "verbs": ["get"], "apiGroups": [""], "resources": ["pods"] },
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn an_access_review_names_one_thing_and_somebody_and_is_no_object() {
+    fn validates_access_reviews() {
         let check = |kind: &str, review: Value, expect: &[&str]| {
             let mut errors = Errors::new();
             validate_access(&review, kind, &mut errors);

@@ -16,7 +16,7 @@ pub enum Rejection {
     UnknownExtension,
 }
 
-/// Whether a certificate is within its validity period at a Unix time. WebPKI does not check this for roots.
+/// Returns whether a certificate is within its validity period at a Unix time. WebPKI does not check this for roots.
 #[must_use]
 pub fn is_current(der: &[u8], now: i64) -> bool {
     parse(der).is_some_and(|certificate| is_valid_at(&certificate, now))

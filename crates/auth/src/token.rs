@@ -1,5 +1,6 @@
-//! ServiceAccount tokens: minted, verified, and checked against what they are bound to.
-//! Main types: [`Signer`], [`Verifier`], [`Claims`]. Spec: RFC 7519, RFC 7515 (ES256), RFC 7517, and
+//! Issues and verifies ServiceAccount tokens, and checks the objects that they are bound to.
+//!
+//! See RFC 7519, RFC 7515 (ES256), RFC 7517 and
 //! <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#bound-service-account-tokens>.
 
 pub mod bound;

@@ -1,6 +1,6 @@
-//! Who makes a request. Main type: [`User`].
-//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/authentication/>.
-//! Leaves out whether a certificate is valid: TLS has verified it before.
+//! User identities. Certificates must already have been verified by TLS.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/authentication/>.
 
 use std::collections::BTreeMap;
 
@@ -8,50 +8,50 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use x509_parser::prelude::{FromDer, X509Certificate, X509Name};
 
-/// Group of everybody who proved who he is.
+/// The group of all authenticated users.
 pub const AUTHENTICATED: &str = "system:authenticated";
 
-/// Group of everybody who did not.
+/// The group of unauthenticated users.
 pub const UNAUTHENTICATED: &str = "system:unauthenticated";
 
-/// Name of everybody who did not.
+/// The user name of unauthenticated users.
 pub const ANONYMOUS: &str = "system:anonymous";
 
-/// Group that may do everything.
+/// The group that is allowed to do everything.
 pub const MASTERS: &str = "system:masters";
 
-/// Group of kubelets.
+/// The group of kubelets.
 pub const NODES: &str = "system:nodes";
 
-/// Start of a kubelet's name.
+/// The prefix of a kubelet's user name.
 pub const NODE_PREFIX: &str = "system:node:";
 
-/// Start of a service account's user name, before `<namespace>:<name>`.
+/// The prefix of a ServiceAccount's user name. `<namespace>:<name>` follows it.
 pub const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 
-/// Group of all service accounts; with `:<namespace>` after it, of those in one namespace.
+/// The group of all ServiceAccounts. With the suffix `:<namespace>`, the group of those in one namespace.
 pub const SERVICE_ACCOUNTS: &str = "system:serviceaccounts";
 
-/// Start of the extra key that names the credential used.
+/// The extra key that identifies the credential used.
 pub const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 
-/// Who makes a request, as authentication found.
+/// The user of a request, as determined by authentication.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// Name, unique in the cluster.
+    /// The user name, unique in the cluster.
     pub name: String,
-    /// Tells users of the same name at different times apart; may be empty.
+    /// Distinguishes users who had the same name at different times. May be empty.
     pub uid: String,
-    /// Groups, in the order found.
+    /// The user's groups, in their original order.
     pub groups: Vec<String>,
-    /// What else the authenticator knows.
+    /// Additional information from the authenticator.
     pub extra: BTreeMap<String, Vec<String>>,
 }
 
-/// Why a certificate names no user.
+/// The reason that a certificate does not identify a user.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
-    /// It is no X.509 certificate.
+    /// It is not a valid X.509 certificate.
     #[error("client certificate is malformed: {0}")]
     Malformed(String),
     /// Its subject has no common name.
@@ -60,26 +60,26 @@ pub enum CertificateError {
 }
 
 impl User {
-    /// A user of this name and these groups.
+    /// Creates a user with this name and these groups.
     #[must_use]
     pub fn new(name: &str, groups: &[&str]) -> Self {
         let groups = groups.iter().map(|group| (*group).to_owned()).collect();
         Self { name: name.to_owned(), groups, ..Self::default() }
     }
 
-    /// Nobody in particular.
+    /// Returns the anonymous user.
     #[must_use]
     pub fn anonymous() -> Self {
         Self::new(ANONYMOUS, &[UNAUTHENTICATED])
     }
 
-    /// The kubelet of a node.
+    /// Returns the user of a node's kubelet.
     #[must_use]
     pub fn node(node: &str) -> Self {
         Self::new(&format!("{NODE_PREFIX}{node}"), &[NODES, AUTHENTICATED])
     }
 
-    /// A service account, without what its token would tell.
+    /// Returns the user of a ServiceAccount, without the extras from its token.
     #[must_use]
     pub fn service_account(namespace: &str, name: &str, uid: &str) -> Self {
         let of_namespace = format!("{SERVICE_ACCOUNTS}:{namespace}");
@@ -87,10 +87,10 @@ impl User {
         Self { uid: uid.to_owned(), ..user }
     }
 
-    /// The user that a **verified** client certificate (DER) names: CN is the user, each O a group.
+    /// Returns the user of a **verified** DER client certificate. The CN is the user name, and each O is a group.
     ///
     /// # Errors
-    /// [`CertificateError`] where it names none.
+    /// [`CertificateError`] if it does not identify a user.
     pub fn from_certificate(der: &[u8], credential_id: &str) -> Result<Self, CertificateError> {
         let (_, certificate) =
             X509Certificate::from_der(der).map_err(|error| CertificateError::Malformed(error.to_string()))?;
@@ -105,26 +105,26 @@ impl User {
         Ok(user)
     }
 
-    /// Adds the group of authenticated users, unless it is there or the user is anonymous.
+    /// Adds the `system:authenticated` group, unless it is present or the user is anonymous.
     pub fn authenticated(&mut self) {
         if self.name != ANONYMOUS && !self.is_in(AUTHENTICATED) && !self.is_in(UNAUTHENTICATED) {
             self.groups.push(AUTHENTICATED.to_owned());
         }
     }
 
-    /// Whether the user is in a group.
+    /// Returns whether the user is in `group`.
     #[must_use]
     pub fn is_in(&self, group: &str) -> bool {
         self.groups.iter().any(|own| own == group)
     }
 
-    /// The node whose kubelet this is.
+    /// Returns the node name if the user is a kubelet.
     #[must_use]
     pub fn node_name(&self) -> Option<&str> {
         self.name.strip_prefix(NODE_PREFIX).filter(|name| !name.is_empty() && self.is_in(NODES))
     }
 
-    /// As `userInfo` of a review.
+    /// Returns the user as a review's `userInfo`.
     #[must_use]
     pub fn to_value(&self) -> Value {
         let mut value = json!({});
@@ -141,13 +141,13 @@ impl User {
     }
 }
 
-/// User name of a service account.
+/// Returns the user name of a ServiceAccount.
 #[must_use]
 pub fn service_account_name(namespace: &str, name: &str) -> String {
     format!("{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}")
 }
 
-/// Namespace and name in a service account's user name.
+/// Splits a ServiceAccount's user name into its namespace and name.
 #[must_use]
 pub fn split_service_account(user: &str) -> Option<(&str, &str)> {
     let (namespace, name) = user.strip_prefix(SERVICE_ACCOUNT_PREFIX)?.split_once(':')?;
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_names_user_and_groups() {
+    fn certificate_gives_user_and_groups() {
         let der = certificate(&[(DnType::CommonName, "system:node:n1"), (DnType::OrganizationName, NODES)]);
         let user = User::from_certificate(&der, "ab").unwrap();
         assert_eq!(user.groups, [NODES, AUTHENTICATED]);
@@ -187,14 +187,14 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_without_a_name_is_refused() {
+    fn rejects_certificate_without_common_name() {
         let der = certificate(&[(DnType::OrganizationName, MASTERS)]);
         assert_eq!(User::from_certificate(&der, ""), Err(CertificateError::NoCommonName));
         assert!(matches!(User::from_certificate(b"x", ""), Err(CertificateError::Malformed(_))));
     }
 
     #[test]
-    fn service_account_names_split_only_when_whole() {
+    fn splits_only_valid_service_account_names() {
         let check =
             |name: &str, expect: Option<(&str, &str)>| assert_eq!(split_service_account(name), expect, "{name}");
         check("system:serviceaccount:a:b", Some(("a", "b")));

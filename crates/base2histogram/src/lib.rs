@@ -1,22 +1,22 @@
-//! Counts values in buckets that widen with the value: [`Histogram`], as openraft uses it for its own figures.
+//! A [`Histogram`] with logarithmic buckets, which openraft uses for its metrics.
 //!
-//! It takes the place of the crate of the same name, which computes its tables for sixteen scales when the first
-//! histogram is made: 27 MiB in every node, of which openraft uses one scale, 4 KiB. This one has that scale and needs no
-//! table: four buckets to each power of two. Left out, because openraft does not call it: slots of time, other scales,
-//! interpolation (a percentile is the smallest value of its bucket), bars in charts.
+//! This replaces the crate of the same name, which precomputes tables for sixteen scales when the first histogram is
+//! created. That costs 27 MiB on every node, although openraft uses one scale of 4 KiB. This version has only that
+//! scale, with four buckets per power of two, and needs no table. It omits what openraft does not use: time slots,
+//! other scales, interpolation (a percentile is the lower bound of its bucket) and bar charts.
 
 use std::{fmt, marker::PhantomData};
 
-/// Bits of a value that tell its bucket: the highest one that is set, and the two after it.
+/// The number of bits that select a bucket: the highest set bit and the two after it.
 const WIDTH: u32 = 3;
 
-/// Buckets to each power of two.
+/// Buckets per power of two.
 const GROUP: u32 = 1 << (WIDTH - 1);
 
-/// Enough for every `u64`.
+/// Enough buckets for every `u64`.
 const BUCKETS: usize = (GROUP * (u64::BITS - WIDTH + 2)) as usize;
 
-/// How often values of each size were seen. 2 KiB from the first value on; nothing before.
+/// Counts values by size. It allocates 2 KiB when the first value is recorded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Histogram<T = ()> {
     counts: Vec<u64>,
@@ -31,17 +31,17 @@ impl<T> Default for Histogram<T> {
 }
 
 impl<T> Histogram<T> {
-    /// Without values.
+    /// Creates an empty histogram.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Counts a value.
+    /// Records a value.
     pub fn record(&mut self, value: u64) {
         self.record_n(value, 1);
     }
 
-    /// Counts a value `count` times.
+    /// Records a value `count` times.
     pub fn record_n(&mut self, value: u64, count: u64) {
         if self.counts.is_empty() {
             self.counts = vec![0; BUCKETS];
@@ -50,12 +50,12 @@ impl<T> Histogram<T> {
         self.total += count;
     }
 
-    /// How many values were counted.
+    /// Returns the number of recorded values.
     pub fn total(&self) -> u64 {
         self.total
     }
 
-    /// The value which `p` (0 to 1) of all values do not exceed, down to the start of its bucket; 0 where there is none.
+    /// Returns the `p` quantile (0 to 1), rounded down to the start of its bucket. Returns 0 if the histogram is empty.
     pub fn percentile(&self, p: f64) -> u64 {
         let rank = ((self.total as f64 * p).ceil() as u64).max(1);
         let mut seen = 0;
@@ -66,7 +66,7 @@ impl<T> Histogram<T> {
         found.map_or(0, smallest)
     }
 
-    /// The percentiles that are usually shown.
+    /// Returns the commonly reported percentiles.
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats {
             samples: self.total,
@@ -82,14 +82,14 @@ impl<T> Histogram<T> {
     }
 }
 
-/// The bucket of a value: values below [`GROUP`] have one each.
+/// Returns a value's bucket. Each value below [`GROUP`] has its own.
 fn bucket(value: u64) -> usize {
     let shift = (u64::BITS - value.leading_zeros()).saturating_sub(WIDTH);
     let step = u64::from(GROUP * shift);
     (step + (value >> shift)) as usize
 }
 
-/// The smallest value of a bucket.
+/// Returns a bucket's lower bound.
 fn smallest(bucket: usize) -> u64 {
     let (bucket, group) = (bucket as u64, u64::from(GROUP));
     let shift = (bucket / group).saturating_sub(1);
@@ -99,23 +99,23 @@ fn smallest(bucket: usize) -> u64 {
 /// Percentiles of a [`Histogram`], in the unit of its values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PercentileStats {
-    /// How many values there are.
+    /// The number of recorded values.
     pub samples: u64,
-    /// What 0.1 % do not exceed.
+    /// The 0.1st percentile.
     pub p0_1: u64,
-    /// What 1 % do not exceed.
+    /// The 1st percentile.
     pub p1: u64,
-    /// What 5 % do not exceed.
+    /// The 5th percentile.
     pub p5: u64,
-    /// What 10 % do not exceed.
+    /// The 10th percentile.
     pub p10: u64,
     /// The median.
     pub p50: u64,
-    /// What 90 % do not exceed.
+    /// The 90th percentile.
     pub p90: u64,
-    /// What 99 % do not exceed.
+    /// The 99th percentile.
     pub p99: u64,
-    /// What 99.9 % do not exceed.
+    /// The 99.9th percentile.
     pub p99_9: u64,
 }
 
@@ -126,29 +126,29 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// Histograms under their names, a line each.
+/// Named histograms, displayed one per line.
 #[derive(Clone, Debug, Default)]
 pub struct AsciiChart<T = ()>(Vec<(String, Histogram<T>)>);
 
 impl<T> AsciiChart<T> {
-    /// Without histograms.
+    /// Creates an empty chart.
     pub fn new() -> Self {
         Self(Vec::new())
     }
 
-    /// With one more.
+    /// Adds a histogram.
     #[must_use]
     pub fn add(mut self, name: &str, histogram: Histogram<T>) -> Self {
         self.0.push((name.into(), histogram));
         self
     }
 
-    /// What is shown in logs.
+    /// Returns the form for logs.
     pub fn compact(&self) -> impl fmt::Display + '_ {
         self
     }
 
-    /// What is shown to people: the same.
+    /// Returns the detailed form, which is the same as the compact one.
     pub fn detailed(&self) -> impl fmt::Display + '_ {
         self
     }
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_is_in_the_bucket_that_starts_at_or_below_it() {
+    fn value_falls_within_its_bucket() {
         let edges = (0..u64::BITS).map(|bit| 1u64 << bit).flat_map(|edge| [edge - 1, edge, edge + edge / 2]);
         for value in edges.chain([5, 42, 1000, u64::MAX]) {
             let (own, start) = (bucket(value), smallest(bucket(value)));
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn percentiles_are_right_down_to_the_width_of_a_bucket() {
+    fn percentiles_are_accurate_to_bucket_width() {
         let mut histogram = Histogram::<()>::new();
         assert_eq!(histogram.percentile_stats(), PercentileStats::default());
         (1..=1000).for_each(|value| histogram.record(value));

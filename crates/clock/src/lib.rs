@@ -1,7 +1,7 @@
-//! What time it is, for the whole process. Main functions: [`now`] and [`system`]; nothing else in the product asks the machine.
+//! The process's wall clock. All product code reads the time through [`now`] or [`system`] instead of from the OS.
 //!
-//! The clock runs with the machine's, and as far off as `mesh chaos clock` says ([`set_offset_millis`]); a new process starts with none.
-//! Agreement, liveness and limits go by `Instant`, which nobody can set; so does [`tick()`].
+//! The clock is the host's plus an offset that `mesh chaos clock` can set ([`set_offset_millis`]). A new process starts
+//! with no offset. Raft, failure detection, timeouts and [`tick()`] use the monotonic `Instant`, which cannot be set.
 
 pub mod duration;
 mod tick;
@@ -16,64 +16,65 @@ use rustls::time_provider::TimeProvider;
 
 pub use tick::{lay_grid, on_grid, tick, tick_after, until_tick};
 
-/// How far the process's clock is ahead of the machine's, in milliseconds.
+/// The offset of this process's clock from the host's, in milliseconds.
 static OFFSET_MILLIS: AtomicI64 = AtomicI64::new(0);
 
-/// The time, as objects and decisions carry it.
+/// Returns the current time, as used in objects and decisions.
 #[must_use]
 pub fn now() -> Timestamp {
     of_machine(Timestamp::now())
 }
 
-/// The time, as certificates carry it.
+/// Returns the current time as a `SystemTime`, as used in certificates.
 #[must_use]
 pub fn system() -> SystemTime {
     shifted(machine(), offset_millis())
 }
 
-/// The time in seconds since 1970; 0 where the machine's clock is before that.
+/// Returns the Unix time in seconds, or 0 if the clock is before the epoch.
 #[must_use]
 pub fn unix_seconds() -> i64 {
     i64::try_from(since_1970().as_secs()).unwrap_or(i64::MAX)
 }
 
-/// The time in milliseconds since 1970; 0 where the machine's clock is before that.
+/// Returns the Unix time in milliseconds, or 0 if the clock is before the epoch.
 #[must_use]
 pub fn unix_millis() -> i64 {
     i64::try_from(since_1970().as_millis()).unwrap_or(i64::MAX)
 }
 
-/// What other processes of this machine see: for what they compare with their own clock, and for times of files.
+/// Returns the host's time without the offset. Use it for values that other processes compare with their clock, and for
+/// file times.
 #[must_use]
 pub fn machine() -> SystemTime {
     SystemTime::now()
 }
 
-/// A time that another process of this machine took, by this process's clock.
+/// Converts a host timestamp, taken by another process, to this process's clock.
 #[must_use]
 pub fn of_machine(at: Timestamp) -> Timestamp {
-    // Past the end of time it stays as it is: more off than that is nothing that a test needs.
+    // Leave the timestamp unchanged on overflow. No test needs an offset that large.
     at.checked_add(SignedDuration::from_millis(offset_millis())).unwrap_or(at)
 }
 
-/// How far this process's clock is ahead of the machine's, in milliseconds.
+/// Returns the offset of this process's clock from the host's, in milliseconds.
 #[must_use]
 pub fn offset_millis() -> i64 {
     OFFSET_MILLIS.load(Ordering::Relaxed)
 }
 
-/// Sets this process's clock off from the machine's from now on. Only for nodes that are there to be broken.
+/// Sets the clock's offset. Use this only for fault injection.
 pub fn set_offset_millis(ahead: i64) {
     OFFSET_MILLIS.store(ahead, Ordering::Relaxed);
 }
 
-/// This clock, for what checks dates of certificates.
+/// Returns this clock as a time provider for certificate validation.
 #[must_use]
 pub fn for_tls() -> Arc<dyn TimeProvider> {
     Arc::new(Wall)
 }
 
-/// See [`for_tls`].
+/// The time provider behind [`for_tls`].
 #[derive(Debug)]
 struct Wall;
 
@@ -97,7 +98,7 @@ fn shifted(at: SystemTime, ahead_millis: i64) -> SystemTime {
 mod tests {
     use super::*;
 
-    /// How far each reading is ahead of the machine's, in whole seconds.
+    /// Returns how far each reading is ahead of the host's clock, in whole seconds.
     fn ahead() -> [i64; 5] {
         let machine = i64::try_from(machine().duration_since(UNIX_EPOCH).unwrap().as_secs()).unwrap();
         let tls = i64::try_from(for_tls().current_time().unwrap().as_secs()).unwrap();
@@ -106,17 +107,17 @@ mod tests {
     }
 
     #[test]
-    fn all_readings_are_off_together_and_right_again_without_an_offset() {
+    fn offset_shifts_all_readings() {
         for (offset, expect) in [(0, 0), (600_000, 600), (-600_000, -600), (31_536_000_000, 31_536_000), (0, 0)] {
             set_offset_millis(offset);
             let far = ahead().map(|read| read - expect);
-            // A second may begin between two readings.
+            // The second may roll over between two readings.
             assert!(far.iter().all(|far| (0..60).contains(far)), "{offset}: {far:?}");
         }
     }
 
     #[test]
-    fn an_offset_past_the_end_of_time_does_nothing() {
+    fn overflowing_offset_is_ignored() {
         assert_eq!(
             shifted(UNIX_EPOCH, i64::MIN),
             UNIX_EPOCH.checked_sub(Duration::from_millis(1 << 63)).unwrap_or(UNIX_EPOCH)

@@ -1,7 +1,8 @@
-//! One grid of time for all that a process does again and again. Main functions: [`lay_grid`], [`tick`].
+//! Aligns a process's periodic timers to a common grid.
 //!
-//! On a machine at rest being woken costs more than what is done then. Who waits here for a period wakes together with all whose periods divide it.
-//! A process that lays no grid waits whole periods: in a simulation each node has a clock of its own, which begins at no moment that repeats.
+//! On an idle machine, a wake-up costs more than the work done in it. A task that waits here wakes together with all
+//! tasks whose periods divide its own. Without [`enable_grid`], every wait lasts a full period. Simulations rely on
+//! that, because each node has its own clock with no reproducible origin.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -10,30 +11,30 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 static ORIGIN: OnceLock<Instant> = OnceLock::new();
 
-/// Has the periods of this process end together from now on.
+/// Aligns all later ticks in this process.
 pub fn lay_grid() {
     ORIGIN.get_or_init(Instant::now);
 }
 
-/// Waits for the next multiple of a period: that long at most.
+/// Sleeps until the next multiple of `period`, which is at most one period away.
 pub fn tick(period: Duration) -> Sleep {
     sleep_until(tick_after(Instant::now(), period))
 }
 
-/// How long it is until then.
+/// Returns the time until the next multiple of `period`.
 #[must_use]
 pub fn until_tick(period: Duration) -> Duration {
     let now = Instant::now();
     tick_after(now, period) - now
 }
 
-/// The first multiple of a period after a moment.
+/// Returns the first multiple of `period` after `moment`.
 #[must_use]
 pub fn tick_after(moment: Instant, period: Duration) -> Instant {
     multiple_after(ORIGIN.get().copied(), moment, period)
 }
 
-/// A moment put off to the next multiple of a period; as it is without a grid.
+/// Rounds `moment` up to the next multiple of `period`. Returns it unchanged if the grid is not enabled.
 #[must_use]
 pub fn on_grid(moment: Instant, period: Duration) -> Instant {
     ORIGIN.get().map_or(moment, |origin| multiple_after(Some(*origin), moment, period))
@@ -49,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn periods_end_together_on_a_grid_and_are_whole_without_one() {
+    fn ticks_align_only_with_a_grid() {
         let origin = Instant::now();
         let at = |millis| origin + Duration::from_millis(millis);
         for (moment, period, expect) in

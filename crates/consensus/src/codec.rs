@@ -1,21 +1,22 @@
-//! Bytes of the versioned types in [`crate::wire`]: one version byte, then bincode. The one place that names it.
+//! Encodes the versioned types in [`crate::wire`] as one version byte followed by bincode. This is the only module that
+//! uses bincode.
 //!
-//! A reader refuses versions it does not know, trailing bytes, and lengths past [`net::channel::FRAME_LIMIT`].
+//! Decoding rejects unknown versions, trailing bytes, and lengths above [`net::channel::FRAME_LIMIT`].
 
 use bytes::Bytes;
 use net_cluster::channel::FRAME_LIMIT;
 use serde::{Serialize, de::DeserializeOwned};
 
-/// The version written. All versions ever written stay readable, see [`crate::wire`].
+/// The version that is written. All earlier versions stay readable; see [`crate::wire`].
 pub(crate) const VERSION: u8 = 1;
 
-/// Why bytes of a peer or of the disk make no message.
+/// An error while decoding bytes from a peer or from disk.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum DecodeError {
-    /// Written by a newer program.
+    /// Written by a newer release.
     #[error("version {0} is unknown, the newest known is {VERSION}")]
     Version(u8),
-    /// Not what the version promises.
+    /// The bytes are invalid for their version.
     #[error("malformed: {0}")]
     Malformed(String),
 }
@@ -24,18 +25,18 @@ fn layout() -> impl bincode::config::Config {
     bincode::config::standard().with_limit::<FRAME_LIMIT>()
 }
 
-/// The bytes of a message, in the present version.
+/// Encodes a message in the current version.
 pub(crate) fn encode<T: Serialize>(message: &T) -> Bytes {
     let mut bytes = vec![VERSION];
     bincode::serde::encode_into_std_write(message, &mut bytes, layout())
-        .expect("a vector takes all bytes, and our types have no failing serializer");
+        .expect("serializing a wire type into a vector cannot fail");
     bytes.into()
 }
 
-/// The message in these bytes.
+/// Decodes a message.
 ///
 /// # Errors
-/// [`DecodeError`]: retrying does not help.
+/// Returns a [`DecodeError`], which is not retryable.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let (&version, rest) = bytes.split_first().ok_or_else(|| DecodeError::Malformed("empty".into()))?;
     if version != VERSION {

@@ -1,8 +1,8 @@
-//! When snapshots are made, and what of the log goes then. Main functions: [`run`], [`is_due`], [`may_go`].
+//! Decides when to take snapshots and how much of the Raft log to purge.
 //!
-//! A follower that gets a snapshot needs the log from there on: it is kept while that lasts, and for followers that lag
-//! also where snapshots are newer, both within bounds. Otherwise a busy cluster would purge the log faster than a large
-//! snapshot travels, and the follower would never catch up.
+//! A follower that receives a snapshot needs the log from that point on. The log is therefore retained during the
+//! transfer, and also for lagging followers, both within limits. Otherwise a busy cluster would purge the log faster
+//! than a large snapshot transfers, and the follower would never catch up.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,36 +19,37 @@ use crate::{
     snapshot::Snapshots,
 };
 
-/// Between two looks. The log grows by this much time more than it need.
+/// Interval between checks. The log can grow for this long beyond its thresholds.
 const PERIOD: Duration = Duration::from_millis(200);
 
-/// The same while nothing is applied.
+/// Interval between checks while nothing is applied.
 const PERIOD_AT_REST: Duration = Duration::from_secs(1);
 
-/// Until a snapshot is tried again that could not be written: at first, and at most. Each try fills the disk for a moment, and
-/// writes are refused then.
+/// Initial and maximum delay before retrying a failed snapshot. Each attempt briefly fills the disk, which rejects
+/// writes.
 const RETRY: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
 
-/// The log grows by at least this part of the last snapshot before the next: a large state is not written all the time...
+/// The log must grow by at least 1/`STATE_SHARE` of the last snapshot's size before the next, so that a large state is
+/// not rewritten constantly.
 const STATE_SHARE: u64 = 4;
 
-/// ...but a start need not replay more than this for it.
+/// Caps that required growth, to bound the log replay at startup.
 const SHARE_LIMIT: u64 = 512 << 20;
 
-/// What is kept of the log for a follower that lags or is away: more is slower to send than most snapshots.
+/// Log retained for a lagging or unreachable follower. Sending more would be slower than most snapshots.
 const FOR_LAGGARDS: Bound = Bound { times: 100, bytes: 256 << 20 };
 
-/// What is kept of the log while a follower gets a snapshot: at 1,000 writes a second, of 2 KiB each, a quarter of an hour.
+/// Log retained during a snapshot transfer: 15 minutes at 1,000 writes per second of 2 KiB each.
 const FOR_RECEIVERS: Bound = Bound { times: 200, bytes: 2 << 30 };
 
-/// The newest entries that are at most so many times [`Config::entries_kept`], and so many bytes.
+/// A retention limit: at most `times` × [`Config::entries_kept`] of the newest entries, and at most `bytes`.
 #[derive(Clone, Copy, Debug)]
 struct Bound {
     times: u64,
     bytes: u64,
 }
 
-/// How much came since the last snapshot, and how large that is.
+/// Log growth since the last snapshot, and that snapshot's size.
 #[derive(Clone, Copy, Debug, Default)]
 struct Grown {
     entries: u64,
@@ -61,26 +62,26 @@ fn is_due(config: &Config, grown: Grown) -> bool {
     enough && grown.bytes >= (grown.snapshot_bytes / STATE_SHARE).min(SHARE_LIMIT)
 }
 
-/// What there is of the log, and who needs what.
+/// The extent of the log and what each follower still needs.
 #[derive(Clone, Debug, Default)]
 struct Needs {
     /// The first entry of the log.
     first: u64,
     /// The last entry in the newest snapshot.
     snapshot: u64,
-    /// Entries kept in any case.
+    /// Number of entries that are always retained.
     kept: u64,
     /// The last entry that each follower has.
     matched: Vec<u64>,
     /// The last entry in each snapshot that is being sent.
     sent: Vec<u64>,
-    /// Start of what [`FOR_LAGGARDS`] and [`FOR_RECEIVERS`] keep.
+    /// First indexes retained under [`FOR_LAGGARDS`] and [`FOR_RECEIVERS`].
     starts: (u64, u64),
-    /// There is no room on the disk.
+    /// Whether the disk is full.
     full: bool,
 }
 
-/// The last entry that may go, if any may.
+/// Returns the last index that may be purged, if any.
 fn may_go(needs: &Needs) -> Option<u64> {
     if needs.snapshot == 0 || needs.snapshot < needs.first {
         return None;
@@ -89,17 +90,17 @@ fn may_go(needs: &Needs) -> Option<u64> {
         return Some(needs.snapshot);
     }
     let unneeded = needs.snapshot.checked_sub(needs.kept)?;
-    // To whom the log is of no use any more, a snapshot will be sent in any case.
+    // Ignore followers that are behind the start of the log. They need a snapshot anyway.
     let lagging = needs.matched.iter().filter(|matched| **matched + 1 >= needs.first).min();
     let lagging = lagging.map_or(u64::MAX, |matched| (*matched).max(needs.starts.0.saturating_sub(1)));
     let receiving = needs.sent.iter().min();
     let receiving = receiving.map_or(u64::MAX, |sent| (*sent).max(needs.starts.1.saturating_sub(1)));
     let last = unneeded.min(lagging).min(receiving);
-    // Each purge is a record too: a few entries are not worth one.
+    // A purge writes a record too, so do not purge just a few entries.
     (last >= needs.first + needs.kept / 4).then_some(last)
 }
 
-/// Keeps the log short until the agreement ends.
+/// Takes snapshots and purges the log until Raft stops.
 pub(crate) async fn run(inner: Arc<Inner>, log: LogStore, snapshots: Snapshots) {
     let mut progress = inner.published.progress.subscribe();
     let mut pace = Pace::default();
@@ -126,14 +127,14 @@ pub(crate) async fn run(inner: Arc<Inner>, log: LogStore, snapshots: Snapshots) 
             && (reclaim.wants_snapshot(usage) || pace.wants_snapshot(&inner.config, &status, &log, &snapshots))
             && let Err(fatal) = inner.raft.trigger().snapshot().await
         {
-            warn!(error = %fatal, "snapshot not started");
+            warn!(error = %fatal, "failed to start a snapshot");
             return;
         }
         let full = usage.is_full || reclaim.wants_purge(log.first(), status.snapshot);
         if let Some(last) = may_go(&Needs { full, ..needs(&inner, &status, &log) }) {
-            debug!(last, "the log may go up to here");
+            debug!(last, "purging the Raft log");
             if inner.raft.trigger().purge_log(last).await.is_err() {
-                return; // told of where the agreement ends
+                return; // The error is reported where Raft's shutdown is handled.
             }
         }
     }
@@ -152,16 +153,16 @@ fn needs(inner: &Inner, status: &Status, log: &LogStore) -> Needs {
         kept,
         matched,
         sent: inner.sending.needed(),
-        // Walks the log: only where something may go.
+        // This walks the log, so do it only if something can be purged.
         starts: if status.snapshot >= first + kept { (start(FOR_LAGGARDS), start(FOR_RECEIVERS)) } else { (0, 0) },
         full: false,
     }
 }
 
-/// What came of the last try.
+/// Tracks snapshot attempts.
 #[derive(Debug, Default)]
 struct Pace {
-    /// Bytes appended when the newest snapshot was begun.
+    /// Total bytes appended when the latest snapshot was started.
     counted_from: u64,
     tried: Option<Try>,
 }
@@ -169,11 +170,11 @@ struct Pace {
 #[derive(Debug)]
 struct Try {
     at: Instant,
-    /// Until the next.
+    /// Delay until the next attempt.
     pause: Duration,
-    /// Bytes appended then.
+    /// Total bytes appended at this attempt.
     appended: u64,
-    /// The newest snapshot's last entry then.
+    /// Last index of the latest snapshot at this attempt.
     before: u64,
 }
 
@@ -203,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_snapshot_is_due_by_entries_or_bytes_but_not_for_little_of_a_large_state() {
+    fn snapshot_is_due_by_entries_or_bytes_relative_to_state() {
         let config = Config { snapshot_entries: 100, snapshot_bytes: 1000, ..Config::default() };
         let rows = [
             ((99, 999, 0), false),
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_stays_for_whoever_can_still_use_it_within_bounds() {
+    fn retains_log_for_followers_within_limits() {
         let quiet = Needs { first: 10, snapshot: 100, kept: 20, starts: (60, 30), ..Needs::default() };
         let of = |matched: &[u64], sent: &[u64]| Needs { matched: matched.into(), sent: sent.into(), ..quiet.clone() };
         let rows = [

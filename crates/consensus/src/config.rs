@@ -1,63 +1,66 @@
-//! Settings of one node's part in the agreement, with the reasons for their defaults. Main type: [`Config`].
+//! A node's Raft settings and the reasons for their defaults.
 
 use std::time::Duration;
 
 use openraft::{Config as RaftConfig, SnapshotPolicy};
 use serde::{Deserialize, Serialize};
 
-/// Bytes of entries in one append request; the entry that crosses the limit is still sent. Requests are pipelined, so
-/// small ones cost no throughput, and a follower on a thin link acknowledges something every two seconds.
+/// Maximum entry bytes per append request; the entry that crosses the limit is still sent. Requests are pipelined, so
+/// small ones cost no throughput, and a follower on a slow link still acknowledges something every two seconds.
 pub(crate) const APPEND_BYTES: usize = 256 << 10;
 
 /// How long openraft waits for the reply to a heartbeat or a vote request, in milliseconds. It takes these deadlines from
 /// its heartbeat interval and its election timeout, which have no other effect while its clock is off.
 const REPLY_LIMIT_MILLIS: u64 = 10_000;
 
-/// Least usable [`Config::state_limit_bytes`]: a cluster's own objects take a few MiB.
+/// Minimum [`Config::state_limit_bytes`]. A cluster's own objects take a few MiB.
 const LEAST_STATE_LIMIT: u64 = 16 << 20;
 
-/// Entries in one append request.
+/// Maximum entries per append request.
 const APPEND_ENTRIES: u64 = 1024;
 
-/// Timers and bounds. Timeouts are lower bounds: they grow with the measured round-trip and disk sync times.
+/// Raft timers and limits. Timeouts are lower bounds: they grow with the measured round-trip and disk sync times.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "camelCase")]
 pub struct Config {
-    /// How often a leader shows itself while it is needed.
+    /// The leader's heartbeat interval while the cluster is active.
     #[serde(rename = "heartbeatInterval", with = "clock::duration")]
     pub heartbeat: Duration,
-    /// The longer one is the leader's lease: who hears it no more for so long campaigns, in turns of a fifth of the shorter one. With
-    /// 150 and 300 ms: 330 ms after the last sign of life, and 360 ms. Where nobody is elected, the next try comes after a time
-    /// drawn between the two. While nobody writes or reads, a leader is missed half a second later.
+    /// The upper value is the leader lease. Followers that hear no leader for that long campaign in turn, staggered by
+    /// a fifth of the lower value. With 150 and 300 ms, they start 330 and 360 ms after the last heartbeat. After a
+    /// failed election, the next attempt follows a random time between the two values. In an idle cluster, a failed
+    /// leader is detected half a second later.
     #[serde(with = "clock::duration::pair")]
     pub election_timeout: (Duration, Duration),
-    /// How long a linearizable read looks for a quorum.
+    /// How long a linearizable read waits for a quorum.
     #[serde(with = "clock::duration")]
     pub read_timeout: Duration,
-    /// How long a proposal looks for a leader and an answer, retries included.
+    /// How long a proposal waits for a leader and a result, including retries.
     #[serde(with = "clock::duration")]
     pub propose_timeout: Duration,
-    /// How long a voter keeps its watches without a leader.
+    /// How long a voter keeps its watches open without a leader.
     #[serde(rename = "leaderlessTimeout", with = "clock::duration")]
     pub leaderless_limit: Duration,
-    /// Proposals of this node that may be under way; more wait. A bound on memory, far above what a disk needs in flight.
+    /// Maximum in-flight proposals of this node; further ones wait. It bounds memory and is far above what saturates a
+    /// disk.
     #[serde(rename = "maxProposalsInFlight")]
     pub proposals_in_flight: usize,
-    /// A snapshot is made once the log has grown by this many entries...
+    /// Take a snapshot once the log has grown by this many entries.
     pub snapshot_entries: u64,
-    /// ...or by this many bytes.
+    /// Take a snapshot once the log has grown by this many bytes.
     pub snapshot_bytes: u64,
-    /// Entries kept behind a snapshot, for followers that lag a little. More are kept while a follower needs them.
+    /// Entries retained behind a snapshot for slightly lagging followers. More are retained while a follower needs
+    /// them.
     #[serde(rename = "retainedEntries")]
     pub entries_kept: u64,
-    /// How long a follower that got all of a snapshot may take to have it on its disk: 1 GiB at 10 MB/s, with room.
+    /// Time allowed for a follower to persist a fully received snapshot: 1 GiB at 10 MB/s, with a margin.
     #[serde(with = "clock::duration")]
     pub snapshot_timeout: Duration,
-    /// Bytes of stored objects past which no more are taken (507). All of them are in the memory of each voter.
+    /// Storage quota in bytes, above which new objects are rejected with 507. Every voter holds all objects in memory.
     pub state_limit_bytes: u64,
-    /// Recent entries held in memory, in bytes, so that replication and apply do not read the disk.
+    /// Size of the cache of recent entries in bytes, so that replication and apply do not read from disk.
     pub cache_bytes: usize,
-    /// A bug put in on purpose, not a setting: a restarted leader goes on in its old term. Simulations must find it.
+    /// A deliberate bug that simulations must find, not a user setting: a restarted leader resumes its old term.
     #[serde(skip)]
     pub resume_leadership: bool,
 }
@@ -82,23 +85,24 @@ impl Default for Config {
     }
 }
 
-/// A setting that contradicts another.
+/// Invalid or contradictory Raft settings.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("consensus settings: {0}")]
 pub struct ConfigError(String);
 
 impl Config {
-    /// The leader's lease: nobody campaigns within it.
+    /// Returns the leader lease, during which no follower campaigns.
     pub(crate) fn lease(&self) -> Duration {
         self.election_timeout.1
     }
 
-    /// How often a leader shows itself that nobody needs: just within its lease, so that candidates are still refused.
+    /// Returns the heartbeat interval of an idle leader. It is just within the lease, so that candidates are still
+    /// rejected.
     pub(crate) fn heartbeat_at_rest(&self) -> Duration {
         self.lease().saturating_sub(self.heartbeat / 2).max(self.heartbeat)
     }
 
-    /// How long such a one may go unheard: as at other times, two of its signs may be lost.
+    /// Returns the lease of an idle leader. As when active, it tolerates two lost heartbeats.
     pub(crate) fn lease_at_rest(&self) -> Duration {
         self.lease() + self.heartbeat_at_rest() * 2
     }
@@ -107,14 +111,14 @@ impl Config {
         if self.state_limit_bytes < LEAST_STATE_LIMIT {
             let given = self.state_limit_bytes;
             return Err(ConfigError(format!(
-                "state_limit_bytes: {given} is not usable: give {LEAST_STATE_LIMIT} or more"
+                "stateLimitBytes: {given} is not usable: use {LEAST_STATE_LIMIT} or more"
             )));
         }
         let (heartbeat, (least, most)) = (self.heartbeat, self.election_timeout);
         if heartbeat.is_zero() || heartbeat >= least || least >= most {
             return Err(ConfigError(format!(
-                "heartbeat ({heartbeat:?}) and the two values of election_timeout ({least:?}, {most:?}) must be above zero and \
-                 in increasing order"
+                "heartbeatInterval ({heartbeat:?}) and the two values of electionTimeout ({least:?}, \
+                 {most:?}) must be above zero and in increasing order"
             )));
         }
         let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
@@ -125,18 +129,19 @@ impl Config {
             election_timeout_min: reply_limit + 1,
             election_timeout_max: reply_limit + 2,
             enable_pre_vote: Some(true),
-            // `elections` does what its clock is for.
+            // The `elections` module replaces openraft's timer.
             enable_tick: false,
-            // A leader that lost the unsynced end of its log in a power cut would write other entries under the term and
-            // index at which its followers hold the lost ones: after a restart it has to be elected anew.
+            // A restarted leader must be elected again. If it lost the unsynced end of its log in a power cut, it would
+            // otherwise write different entries at the same term and index as those its followers hold.
             enable_leader_restore: Some(self.resume_leadership),
-            // A follower that lost what it had gets it again: its disk lied about syncs, or was put back to an older state. Else
-            // the leader's own bounds contradict each other, and one such disk would stop two nodes. That it has forgotten is more
-            // than Raft promises to stand: `standing` keeps it from voting.
+            // Resend entries that a follower has lost because its disk ignored syncs or was rolled back. Otherwise the
+            // leader's invariants would fail, and one bad disk would stop two nodes. Raft does not tolerate such a
+            // loss, so that follower is also kept from voting.
             allow_log_reversion: Some(true),
             max_payload_entries: APPEND_ENTRIES,
             install_snapshot_timeout: milliseconds(self.snapshot_timeout),
-            // `compaction.rs` decides both: openraft would purge what a follower needs after the snapshot it is getting.
+            // `compaction.rs` decides both. openraft would purge entries that a follower needs after the snapshot it is
+            // receiving.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
             ..Default::default()
@@ -150,11 +155,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn accepts_its_own_defaults() {
+    fn accepts_defaults() {
         assert!(Config::default().raft().is_ok());
         let none = Config { state_limit_bytes: 0, ..Config::default() };
-        assert!(none.raft().unwrap_err().to_string().contains("state_limit_bytes: 0"));
+        assert!(none.raft().unwrap_err().to_string().contains("stateLimitBytes: 0"));
         let slow = Config { heartbeat: Duration::from_secs(1), ..Config::default() };
-        assert!(slow.raft().unwrap_err().to_string().contains("heartbeat (1s)"));
+        assert!(slow.raft().unwrap_err().to_string().contains("heartbeatInterval (1s)"));
     }
 }

@@ -1,7 +1,7 @@
-//! When this node was last in touch with a leader that a quorum may follow. Main type: [`Contact`].
+//! Tracks this node's last contact with a leader.
 //!
-//! openraft's own notion of the present leader outlives the leader's death until an election; readers are to be
-//! told the age of their data, so each append request that arrives is noted here.
+//! openraft keeps reporting a dead leader until the next election. Readers need to know how stale their data is, so
+//! every incoming append request is recorded here.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::node::Raft;
 
-/// The newest sign of life of a leader.
+/// Time of the last contact with a leader.
 #[derive(Debug)]
 pub(crate) struct Contact(Mutex<Instant>);
 
@@ -20,12 +20,12 @@ impl Contact {
         Self(Mutex::new(Instant::now()))
     }
 
-    /// A leader spoke just now.
+    /// Records a contact now.
     pub(crate) fn heard(&self) {
         *self.0.lock() = Instant::now();
     }
 
-    /// Time since a leader spoke, or, on the leader, since a quorum did.
+    /// Returns the time since the last contact with a leader or, on the leader, with a quorum.
     pub(crate) fn age(&self, raft: &Raft) -> Duration {
         if let Some(acked) = quorum_acked(raft) {
             let mut last = self.0.lock();
@@ -35,7 +35,7 @@ impl Contact {
     }
 }
 
-/// When a quorum last answered this node, if it leads. A leader without others is its own quorum.
+/// Returns when a quorum last acknowledged this node, if it is the leader. A sole voter is its own quorum.
 fn quorum_acked(raft: &Raft) -> Option<Instant> {
     if !raft.is_leader() {
         return None;

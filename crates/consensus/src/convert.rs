@@ -1,4 +1,4 @@
-//! Between [`crate::wire`] and openraft's types.
+//! Conversions between [`crate::wire`] and openraft's types.
 
 use openraft::{
     EntryPayload,
@@ -24,7 +24,7 @@ impl From<LogId> for wire::LogId {
 
 impl From<wire::LogId> for LogId {
     fn from(id: wire::LogId) -> Self {
-        // A committed leader of a standard term is its term alone.
+        // In standard Raft, a committed leader is identified by its term alone.
         LogId { leader_id: LeaderId::new(id.term, NodeId::default()).to_committed(), index: id.index }
     }
 }

@@ -1,9 +1,12 @@
-//! How a leader shows that it lives, and when others campaign: openraft's clock stands still. Main function: [`follow`].
+//! Leader heartbeats and election timing, replacing openraft's timer. See ADR 084.
 //!
-//! openraft has a leader call each follower ten times a second and await the answers, which was half of what a voter did at rest. Here it sends
-//! [pulses](net::Dial::pulse), which nobody answers, and calls once a second. The answers tell whether the pulses arrive; where they do not, as
-//! with a release that does not know them, it calls as often as it would pulse. Whoever hears no leader for the length of the lease campaigns, in
-//! turns, so that two seldom do at once; somewhat later where nobody [needs](crate::need) one. Why so: ADR 084.
+//! openraft's leader sends each follower ten acknowledged heartbeats per second, which was half of an idle voter's
+//! work. Here the leader sends unacknowledged heartbeat datagrams, plus one heartbeat RPC per second. The RPC responses
+//! say whether the datagrams arrive. If they do not, as with an older release, the leader sends RPCs at the full
+//! heartbeat rate.
+//!
+//! Followers that hear no leader for the lease time campaign in turn, so that they rarely collide. They wait somewhat
+//! longer if the cluster is idle.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,7 +26,7 @@ use crate::{
 
 type Ended = Fatal<TypeConfig>;
 
-/// Until the agreement ends.
+/// Runs heartbeats and elections until Raft stops.
 pub(crate) async fn follow(inner: Arc<Inner>) {
     let mut metrics = inner.raft.server_metrics();
     let mut clock = Clock::new(inner);
@@ -58,11 +61,11 @@ struct Clock {
     last_led_term: Option<u64>,
     /// The other voters.
     others: Vec<NodeId>,
-    /// When it calls next as a leader, to hear whether its pulses arrive.
+    /// When the leader sends its next heartbeat RPC, to check that the datagrams arrive.
     next_call: Option<Instant>,
-    /// While it leads and they do.
+    /// Sends the datagrams while this node is the leader and they arrive.
     pacemaker: Option<Pacemaker>,
-    /// It does not campaign again before.
+    /// The earliest time of the next campaign.
     next: Option<Instant>,
     /// Between 0 and 1, drawn for each campaign so that retries do not collide.
     jitter: f64,
@@ -99,7 +102,7 @@ impl Clock {
         self.others = voters.filter(|id| *id != self.inner.id).collect();
     }
 
-    /// Shows that this node leads; tells for how long that is enough.
+    /// Sends heartbeats as the leader. Returns the delay until the next call.
     async fn lead(&mut self) -> Result<Duration, Ended> {
         let (inner, term, period) = (&self.inner, self.term, self.inner.config.heartbeat);
         if inner.pulses.has_resigned(term) || self.must_pause() {
@@ -108,7 +111,7 @@ impl Clock {
         }
         let is_due = self.next_call.is_none_or(|at| at <= Instant::now());
         let heard_until = inner.pulses.arrive_until(&self.others);
-        // Only one call per follower is in flight, so on a long path calls alone are too far apart.
+        // Only one RPC per follower is in flight, so on a high-latency path RPCs alone are too far apart.
         if heard_until.is_none() {
             self.others.iter().for_each(|id| _ = inner.dial.pulse(*id, Protocol::Raft, term));
         }
@@ -122,7 +125,7 @@ impl Clock {
         Ok(heard_until.map_or(period, |until| until.min(self.next_call.unwrap_or(until)) - Instant::now()))
     }
 
-    /// Whether this leader should stop its heartbeats for now; see [`is_paused`].
+    /// Returns whether this leader should pause its heartbeats; see [`is_paused`].
     fn must_pause(&self) -> bool {
         let Inner { config, timers, contact, raft, .. } = &*self.inner;
         // Long enough for an idle follower's lease, its turn and a pre-vote.
@@ -136,7 +139,7 @@ impl Clock {
         self.pacemaker = (arrive && !self.others.is_empty()).then(|| running.unwrap_or_else(start));
     }
 
-    /// Campaigns where no leader is heard; tells after how long to look again.
+    /// Campaigns if there has been no contact with a leader. Returns the delay until the next check.
     async fn attend(&mut self) -> Result<Duration, Ended> {
         self.next_call = None;
         let (inner, lease) = (&self.inner, self.inner.timers.lease(self.voted_for));
@@ -158,7 +161,7 @@ impl Clock {
         if let Some(left) =
             heard.filter(|at| vote.committed && self.is_at_rest(*at)).and_then(|at| left(at + idle_lease + wait))
         {
-            // Somebody may come at any moment.
+            // A request may arrive at any moment and end the idle period.
             return Ok(left.min(wait));
         }
         self.jitter = ThreadRng.random();
@@ -170,25 +173,25 @@ impl Clock {
         Ok(retry)
     }
 
-    /// Terms that ended without a leader since the last one that had one.
+    /// Returns the number of terms without a leader since the last term that had one.
     fn failed_elections(&self) -> u64 {
         self.last_led_term.map_or(0, |led| self.term.saturating_sub(led + 1))
     }
 
-    /// Whether nobody has needed the leader since just before it was heard last.
+    /// Returns whether there has been no request since just before the last contact with the leader.
     fn is_at_rest(&self, heard: Instant) -> bool {
         !self.inner.need.is_within(heard.elapsed() + self.inner.config.heartbeat)
     }
 
-    /// How long after the leader's lease it is this node's turn: later than those with smaller ids.
+    /// Returns this node's campaign delay after the lease. Nodes with smaller IDs go first.
     fn turn(&self) -> Duration {
         let before = self.others.iter().filter(|id| **id != self.voted_for && **id < self.inner.id).count();
         self.inner.timers.turn(&self.others) * (before as u32 + 1)
     }
 }
 
-/// A leader that gets no reply from a quorum alternates between pausing and resuming its heartbeats. Followers that hear
-/// it, but cannot reach it, can elect another leader during a pause.
+/// A leader that gets no reply from a quorum alternates between pausing and resuming its heartbeats. Followers that
+/// receive them but cannot reach the leader can elect another one during a pause.
 fn is_paused(unanswered: Duration, timeout: Duration, pause: Duration) -> bool {
     let over = unanswered.checked_sub(timeout);
     over.is_some_and(|over| (over.as_millis() / pause.as_millis().max(1)).is_multiple_of(2))
@@ -199,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_without_a_quorum_pauses_and_resumes() {
+    fn leader_without_quorum_pauses_and_resumes() {
         let [timeout, pause] = [1800, 1100].map(Duration::from_millis);
         for (unanswered, expect) in [(0, false), (1799, false), (1800, true), (2899, true), (2900, false), (4000, true)]
         {

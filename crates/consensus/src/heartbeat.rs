@@ -1,7 +1,7 @@
-//! Answers a leader's heartbeats without waiting for the disk. Main function: [`answer`].
+//! Responds to a leader's heartbeats without waiting for the disk.
 //!
-//! openraft answers an append request once all that was accepted before is durable, also where it brings no entries. With
-//! a slow disk the leader would hear of nobody in time, although everybody follows it.
+//! openraft responds to an append request only once everything accepted earlier is durable, even if the request has no
+//! entries. With slow disks the leader would get no responses in time, although all nodes follow it.
 
 use std::pin::pin;
 
@@ -14,14 +14,15 @@ use crate::{
     wire::AppendResponse,
 };
 
-/// Answers a request without entries: at once where it promises nothing that is not on the disk yet.
+/// Handles an append request without entries. Responds immediately if the response claims nothing that is not yet
+/// durable.
 pub(crate) async fn answer(raft: &Raft, request: AppendEntriesRequest<TypeConfig>) -> Result<AppendResponse, String> {
     let (vote, previous) = (request.vote, request.prev_log_id);
     let mut stored = pin!(raft.append_entries(request));
-    // Polled second, so that openraft has taken the request (and with it the leader's lease) before it tells whom it follows.
+    // Polled second, so that openraft has processed the request and renewed the lease before it reports its vote.
     let mut followed = pin!(async {
         let (tell, told) = oneshot::channel();
-        // Where the disk was faster, nobody listens.
+        // If the disk was faster, the receiver is already dropped.
         let _ = raft.external_request(move |state| _ = tell.send(*state.vote_ref() == vote)).await;
         told.await.unwrap_or(false)
     });
@@ -35,10 +36,10 @@ pub(crate) async fn answer(raft: &Raft, request: AppendEntriesRequest<TypeConfig
     told(stored.await, previous)
 }
 
-/// Whether this node's disk holds its promise to that leader, and the leader's log up to that entry.
+/// Returns whether this node has persisted its vote for that leader and the leader's log up to `previous`.
 fn is_durable(raft: &Raft, vote: Vote, previous: Option<LogId>) -> bool {
     let promised = raft.watch_vote_progress().get().is_some_and(|known| known.leader_id == vote.leader_id);
-    // What was written under this leader continues its log: all before is the same as there.
+    // Entries written under this leader extend its log, so all earlier entries match too.
     let written =
         raft.watch_log_progress().get().filter(|known| known.vote == vote).and_then(|known| known.last_log_id);
     promised && (previous.is_none() || previous <= written)
@@ -52,7 +53,7 @@ fn told<E: ToString>(
         AppendEntriesResponse::Success => AppendResponse::Stored(previous.map(Into::into)),
         AppendEntriesResponse::PartialSuccess(stored) => AppendResponse::Stored(stored.map(Into::into)),
         AppendEntriesResponse::HigherVote(vote) => AppendResponse::HigherVote(vote.into()),
-        // Only an entry can be another than the leader's.
+        // A conflict requires a previous entry.
         AppendEntriesResponse::Conflict => match previous {
             Some(previous) => AppendResponse::Conflict(previous.into()),
             None => AppendResponse::Stored(None),

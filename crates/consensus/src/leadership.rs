@@ -1,4 +1,4 @@
-//! Who leads, for those who act only on the leader and for those who forward to it. Main type: [`Leadership`].
+//! Publishes the current leader, for leader-only actors and for request forwarding.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,15 +8,15 @@ use tokio::sync::watch;
 
 use crate::{machine::Progress, node::Inner, types::TypeConfig};
 
-/// Who leads, as far as this node knows.
+/// The current leader as this node sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     /// The leader, if one is known.
     pub leader: Option<NodeId>,
-    /// Its term; [`store::Guard::Term`] compares with it.
+    /// The current term, as checked by [`store::Guard::Term`].
     pub term: u64,
-    /// This node leads, and has applied an entry of its own term: it has seen all that earlier leaders have
-    /// acknowledged. Deciders start now, not before.
+    /// Whether this node is the leader and has applied an entry of its own term, and so everything that earlier leaders
+    /// committed. Reconcilers must not start before then.
     pub own_first_entry_applied: bool,
 }
 
@@ -29,7 +29,7 @@ fn leadership(metrics: &RaftServerMetrics<TypeConfig>, progress: Progress) -> Le
     }
 }
 
-/// Keeps the node's [`Leadership`] equal to what openraft and the applied state say, until either ends.
+/// Derives the node's [`Leadership`] from openraft's metrics and the applied state, until either stops.
 pub(crate) async fn follow(inner: Arc<Inner>) {
     let (mut metrics, mut progress) = (inner.raft.server_metrics(), inner.published.progress.subscribe());
     let (mut removal, mut was_obsolete) = (inner.removal.subscribe(), false);
@@ -53,9 +53,9 @@ pub(crate) async fn follow(inner: Arc<Inner>) {
 }
 
 impl Inner {
-    /// Returns once news come that another node leads: nobody needs to wait for an answer of a dead leader. What this
-    /// node believes already counts for nothing, since it may be asking on somebody's better knowledge. Also returns
-    /// when the same leader is elected again, since it may have restarted in between.
+    /// Returns once a node other than `leader` becomes the leader, so that a request does not wait on a dead one. The
+    /// current belief is ignored, because the caller may have newer information from a peer. Also returns if the same
+    /// leader is re-elected, since it may have restarted.
     pub(crate) async fn succeeded(&self, leader: NodeId) {
         let mut leadership = self.leadership.subscribe();
         let before = *leadership.borrow();
@@ -70,7 +70,7 @@ impl Inner {
     }
 }
 
-/// Waits until the leadership differs from `seen`, but not longer than `limit`.
+/// Waits until the leadership changes or `limit` passes.
 pub(crate) async fn changed(from: &mut watch::Receiver<Leadership>, limit: Duration) {
-    let _ = tokio::time::timeout(limit, from.changed()).await; // either way the caller looks again
+    let _ = tokio::time::timeout(limit, from.changed()).await; // Either way the caller checks again.
 }

@@ -1,5 +1,5 @@
-//! openraft appends an entry only after a quorum has replied to this leader, which takes a new leader one round trip.
-//! Main function: [`Inner::leased`], through which every append goes.
+//! Retries appends on a new leader. openraft appends an entry only after a quorum has replied to this leader, which
+//! takes one round trip. Every append goes through [`Inner::leased`].
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
@@ -11,7 +11,7 @@ use crate::{node::Inner, types::TypeConfig};
 pub(crate) type Written<T> = Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>;
 
 impl Inner {
-    /// Appends something. If no quorum has replied yet, waits for one and tries once more.
+    /// Runs `append`. If no quorum has replied yet, waits for one and tries once more.
     pub(crate) async fn leased<T, F: Future<Output = Written<T>>>(&self, append: impl Fn() -> F) -> Written<T> {
         let written = append().await;
         let refused = written.as_ref().err().and_then(RaftError::forward_to_leader);

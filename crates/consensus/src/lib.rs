@@ -1,10 +1,14 @@
-//! Agreement: openraft around [`store`] and [`wal`], as the [`store::Storage`] that everything above uses.
+//! Raft consensus: combines openraft with [`store`] and [`wal`], and implements the [`store::Storage`] that the layers
+//! above use.
 //!
-//! A command is proposed on any node that holds the log, forwarded to the leader, put on the disks of a quorum,
-//! applied to the state on every node in the same order, and answered once its own node has applied it. The only
-//! crate that names openraft. Raft: Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm"
-//! (2014); §x of the dissertation "Consensus: Bridging Theory and Practice" where cited so.
-//! Not here: who should vote (a decider above), how bytes travel ([`net`]), what commands mean ([`store`]).
+//! A command can be proposed on any node that holds the Raft log. It is forwarded to the leader, persisted by a quorum,
+//! and applied in the same order on every node. The proposal returns once the proposing node has applied it. This is
+//! the only crate that depends on openraft.
+//!
+//! Other crates decide who votes, how bytes are transported ([`net`]) and what commands mean ([`store`]).
+//!
+//! See Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm" (2014). Where stated, section
+//! numbers refer to the dissertation "Consensus: Bridging Theory and Practice".
 
 mod codec;
 mod compaction;

@@ -1,37 +1,40 @@
-//! The ceiling of the state: what is refused near it, and who is told before. Main functions: [`refusal`], [`Alarm::look`].
+//! Enforces the storage quota and warns when the state approaches it.
 //!
-//! Judged before a command is proposed, never by `apply`, which must do the same on nodes with other settings. So what is
-//! under way at that moment is taken; that is bounded by the proposals in flight.
+//! The quota is checked before a command is proposed, never in `apply`, which must behave identically on nodes with
+//! different settings. Proposals already in flight can therefore exceed it, by a bounded amount.
 
 use store::{Command, Growth, Op, View};
 use tracing::{info, warn};
 
-/// Records of the cluster's own membership: a few hundred bytes a member, and needed to mend it.
+/// Prefix of the membership records, which are exempt: they take a few hundred bytes per member and are needed to
+/// repair the cluster.
 const MEMBERSHIP: &str = "mesh/";
 
-/// By how much an update may make its objects larger past the ceiling, in bytes: a deletion's mark, a condition, an address.
+/// Bytes by which an update may still grow its objects above the quota, enough for a deletion timestamp, a condition or
+/// an address.
 const SMALL: i64 = 2 << 10;
 
-/// Past the ceiling by this part of it, not even such updates are taken.
+/// Once the quota is exceeded by 1/`MARGIN`, even small updates are rejected.
 const MARGIN: u64 = 16;
 
-/// Percent of the ceiling at which people are told, and below which they are told that it is over.
+/// Percentages of the quota at which the warning is raised and cleared.
 const ALARM: (u64, u64) = (80, 75);
 
-/// Why this command is not taken with a state of this size, if it is not.
+/// Returns why the quota rejects this command, if it does.
 pub(crate) fn refusal(view: &View, command: &Command, limit: u64) -> Option<String> {
     let bytes = view.bytes();
     if bytes < limit || concerns_membership(command) || admits(bytes, limit, view.growth(command)) {
         return None;
     }
     Some(format!(
-        "the stored objects take {} MiB, and the limit is {} MiB (consensus.state_limit_bytes); delete some, or raise it on every voter",
+        "the stored objects take {} MiB, and the limit is {} MiB (consensus.stateLimitBytes); delete some, or \
+         raise it on every voter",
         bytes >> 20,
         limit >> 20
     ))
 }
 
-/// Whether this command deletes objects and shrinks the state. Such commands are accepted on a full disk.
+/// Returns whether this command deletes objects and shrinks the state. Such commands are accepted on a full disk.
 pub(crate) fn frees_space(view: &View, command: &Command) -> bool {
     command.ops.iter().any(|op| matches!(op, Op::Delete(_))) && view.growth(command).bytes < 0
 }
@@ -48,19 +51,19 @@ fn concerns_membership(command: &Command) -> bool {
     })
 }
 
-/// Whether people were told that the ceiling is near.
+/// Whether the quota warning is active.
 #[derive(Debug, Default)]
 pub(crate) struct Alarm(bool);
 
 impl Alarm {
-    /// Tells them once, and once it is over.
+    /// Logs once when the warning is raised and once when it is cleared.
     pub(crate) fn look(&mut self, bytes: u64, limit: u64) {
         let percent = bytes.saturating_mul(100) / limit.max(1);
         match self.0 {
             false if percent >= ALARM.0 => {
-                warn!(bytes, limit, "stored objects come near their limit: delete some, or raise it")
+                warn!(bytes, limit, "stored objects are approaching the storage quota: delete some, or raise the quota")
             }
-            true if percent < ALARM.1 => info!(bytes, limit, "stored objects are well below their limit again"),
+            true if percent < ALARM.1 => info!(bytes, limit, "stored objects are well below the storage quota again"),
             _ => return,
         }
         self.0 = !self.0;
@@ -72,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn past_the_ceiling_only_what_cleans_up_is_taken() {
+    fn accepts_only_cleanup_above_quota() {
         let growth = |bytes, creates| Growth { bytes, creates };
         let rows = [
             ("a deletion", 1000, growth(-10, false), true),

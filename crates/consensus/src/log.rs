@@ -1,8 +1,8 @@
-//! The replicated log as openraft uses it, over [`wal::Log`]. Main type: [`LogStore`].
+//! openraft's log storage, implemented on [`wal::Log`].
 //!
-//! An appended entry can be read at once; that it is durable is told after the sync that it shares with whatever
-//! came meanwhile. A vote is durable before anybody hears of it. A full disk delays both, and new proposals are
-//! refused until there is room. What is on disk is [`wire`]'s, not openraft's.
+//! An appended entry is readable immediately, and is reported as durable after a sync that it shares with concurrent
+//! appends. A vote is durable before it is sent. A full disk delays both, and new proposals are rejected until there is
+//! space. The on-disk format is defined by [`wire`], not by openraft.
 
 use std::{fmt::Debug, io, ops::Bound, ops::RangeBounds, sync::Arc, time::Duration};
 
@@ -26,7 +26,7 @@ use crate::{
     wire,
 };
 
-/// Pause before a change is tried again that found too much waiting for the disk.
+/// Delay before retrying a change that was rejected because of the write backlog.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(5);
 
 /// Shared by openraft's core, its replication tasks and the applier.
@@ -39,7 +39,7 @@ pub(crate) struct LogStore {
     timers: Arc<Timers>,
 }
 
-/// What would else be read from the log again and again.
+/// Cached values that would otherwise be read from the log repeatedly.
 #[derive(Debug, Default)]
 struct Appended {
     last: Option<LogId>,
@@ -56,17 +56,17 @@ impl LogStore {
         Ok(store)
     }
 
-    /// Bytes of entries appended since the start.
+    /// Returns the entry bytes appended since startup.
     pub(crate) fn bytes_appended(&self) -> u64 {
         self.appended.lock().bytes
     }
 
-    /// Whether the disk has no room for new work.
+    /// Returns whether the disk is too full for new proposals.
     pub(crate) fn is_full(&self) -> bool {
         self.log.is_full()
     }
 
-    /// Whether the disk has no room for what other nodes hold too.
+    /// Returns whether the disk is too full even for replicated entries.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.log.is_exhausted()
     }
@@ -76,7 +76,7 @@ impl LogStore {
         self.log.reserve_for_snapshot(bytes);
     }
 
-    /// Index of the first entry there is, or of the next where there is none.
+    /// Returns the index of the first entry, or of the next entry if the log is empty.
     pub(crate) fn first(&self) -> u64 {
         self.log.range().start
     }
@@ -98,7 +98,7 @@ impl LogStore {
         Ok(Some(id.into()))
     }
 
-    /// Looks up the last entry, after the log has lost its end.
+    /// Refreshes the cached last entry after a truncation.
     fn find_last(&self) -> io::Result<()> {
         let range = self.log.range();
         let last = match range.end.checked_sub(1).filter(|_| !range.is_empty()) {
@@ -109,13 +109,14 @@ impl LogStore {
         Ok(())
     }
 
-    /// Entries of the range, from its start or where the log starts; at least one if it is there.
+    /// Reads entries from the start of the range, or of the log if that is later. Returns at least one entry if any
+    /// exists.
     fn read(&self, range: std::ops::Range<u64>, bytes: usize) -> io::Result<Vec<Entry>> {
         let mut range = range;
         let records = loop {
             match self.log.read(range.clone(), bytes) {
                 Ok(records) => break records,
-                // What is purged need not be returned.
+                // Purged entries may be omitted.
                 Err(ReadError::Purged { first, .. }) if first > range.start => range.start = first.min(range.end),
                 Err(error) => return Err(io::Error::other(error)),
             }
@@ -133,13 +134,13 @@ impl LogStore {
         }
     }
 
-    /// Makes a change, waiting where the disk does not keep up.
+    /// Applies a change, waiting if the disk cannot keep up.
     async fn change(&self, change: impl Fn(&Log) -> Result<Position, AppendError>) -> io::Result<Position> {
         loop {
             match change(&self.log) {
                 Ok(position) => return Ok(position),
                 Err(AppendError::Full { .. } | AppendError::Backlog { .. }) => {
-                    tokio::time::sleep(BACKLOG_PAUSE).await; // only a sync helps, and one is under way
+                    tokio::time::sleep(BACKLOG_PAUSE).await; // Only a sync helps, and one is in progress.
                 }
                 Err(error) => return Err(io::Error::other(error)),
             }
@@ -178,7 +179,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.read(start..end, APPEND_BYTES)
     }
 
-    /// For the applier: holds a bounded part of a long range at a time.
+    /// Streams entries to the applier, holding only a bounded part of a long range in memory.
     async fn entries_stream<R>(&mut self, range: R) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
     where
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -215,9 +216,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        // That a quorum elected whom this node has voted for is no promise of this node: if it is forgotten, the leader
-        // says so again. So a leader's first words need not wait for the disk; but openraft takes a durable vote for a
-        // sign that all before it is durable too.
+        // Marking an existing vote as committed is no new promise: if it is lost, the leader repeats it. A leader's
+        // first message therefore need not wait for the disk. This holds only while the log is idle, because openraft
+        // assumes that everything before a durable vote is durable too.
         let promised = self.log.is_idle() && self.vote()?.is_some_and(|known| known.leader_id == vote.leader_id);
         let bytes = codec::encode(&wire::Vote::from(*vote));
         let position = self.change(|log| log.set_vote(bytes.clone())).await?;
@@ -233,7 +234,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let Some(committed) = committed else { return Ok(()) };
         let bytes = codec::encode(&wire::LogId::from(committed));
-        self.change(|log| log.set_committed(bytes.clone())).await?; // goes with the next sync
+        self.change(|log| log.set_committed(bytes.clone())).await?; // Persisted with the next sync.
         Ok(())
     }
 

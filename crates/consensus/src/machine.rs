@@ -1,7 +1,8 @@
-//! The replicated state machine as openraft drives it, around [`store::State`]. Main type: [`Machine`].
+//! openraft's state machine, implemented on [`store::State`].
 //!
-//! Entries are applied in batches: one publication to watchers, one new [`View`], one wake-up of those who wait,
-//! then the proposers' answers. Watchers are told before the view can be read, as [`store::Storage`] promises.
+//! Entries are applied in batches. Each batch is published to watchers, then becomes the new [`View`], then wakes
+//! waiting readers, and finally completes its proposals. Watchers are notified before the view is readable, as
+//! [`store::Storage`] guarantees.
 
 use std::{io, sync::Arc, time::Instant};
 
@@ -21,19 +22,19 @@ use crate::{
     types::{Applied, Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig},
 };
 
-/// Entries applied between two publications: bounds how long readers wait for the first of a long batch.
+/// Maximum entries applied between publications. It bounds how long readers wait for the first entry of a long batch.
 const BATCH: usize = 256;
 
-/// How far the state of this node has come.
+/// The position of this node's applied state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Index of the last entry applied.
+    /// Index of the last applied entry.
     pub index: u64,
-    /// Its term.
+    /// Term of the last applied entry.
     pub term: u64,
 }
 
-/// What readers and watchers of this node share with the machine.
+/// State that the machine shares with this node's readers and watchers.
 #[derive(Debug)]
 pub(crate) struct Published {
     view: RwLock<View>,
@@ -46,24 +47,24 @@ impl Published {
         Self { view: RwLock::new(state.view()), hub: Hub::new(state), progress: watch::Sender::default() }
     }
 
-    /// The newest state.
+    /// Returns the latest applied state.
     pub(crate) fn view(&self) -> View {
         self.view.read().clone()
     }
 }
 
-/// Applies committed entries; openraft owns it.
+/// Applies committed entries. Owned by openraft.
 pub(crate) struct Machine {
     state: State,
     last: Option<LogId>,
     membership: StoredMembership,
     published: Arc<Published>,
     snapshots: Snapshots,
-    /// How long applying takes.
+    /// Apply latency.
     applies: Histogram,
 }
 
-/// Effects of applied entries that nobody has been told of yet.
+/// Effects of applied entries that are not published yet.
 #[derive(Default)]
 struct Pending {
     events: Vec<store::Batch>,
@@ -77,7 +78,7 @@ impl Machine {
         Self { state, last, membership, published, snapshots, applies }
     }
 
-    /// The state now; shares structure.
+    /// Returns a cheap, structurally shared copy of the state.
     pub(crate) fn state(&self) -> State {
         self.state.clone()
     }

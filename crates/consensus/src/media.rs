@@ -1,4 +1,4 @@
-//! Where a node keeps what it must not forget. Main type: [`Media`].
+//! A node's durable storage for the Raft log and snapshots.
 
 use std::{fmt, io, sync::Arc};
 
@@ -9,30 +9,31 @@ use crate::{
     timings::Timings,
 };
 
-/// Bytes of one file of the log. Purging frees whole files, so this is about what an idle node's log occupies.
+/// Size of one log segment. Purging frees whole segments, so an idle node's log takes about this much.
 const SEGMENT_BYTES: u64 = 16 << 20;
 
-/// Bytes that may wait to be synced: a disk that stalls for a second at 64 MB/s.
+/// Maximum unsynced bytes: a one-second disk stall at 64 MB/s.
 const PENDING_BYTES: usize = 64 << 20;
 
-/// Set aside for votes and what was accepted before the disk was full: half of it holds a second of a busy cluster.
+/// Disk space reserved for votes and for entries accepted before the disk filled up. Half of it holds one second of a
+/// busy cluster's writes.
 const RESERVE_BYTES: u64 = 8 << 20;
 
-/// The same in simulations, where it is to come to its end.
+/// The reserve in simulations, small enough to be exhausted.
 const SIMULATED_RESERVE_BYTES: u64 = 256 << 10;
 
-/// A disk, the keys it is sealed with, and the way it is synced.
+/// A disk with its encryption keys and sync strategy.
 #[derive(Clone)]
 pub struct Media {
-    /// Holds log and snapshots, and nothing else.
+    /// Holds only the log and snapshots.
     pub disk: Arc<dyn Disk>,
-    /// What they are sealed with.
+    /// The encryption keys.
     pub keys: KeyRing,
-    /// Makes sources of salts.
+    /// Creates sources of random salts.
     pub salts: Arc<dyn Fn() -> Salts + Send + Sync>,
-    /// Who syncs.
+    /// How the log is synced.
     pub syncing: Syncing,
-    /// Where it is written down how far other nodes' disks have come; without, a restart forgets it.
+    /// Persists the other nodes' durable log positions. Without it they are lost on restart.
     pub notes: Option<Arc<dyn Notes>>,
 }
 
@@ -43,17 +44,17 @@ impl fmt::Debug for Media {
 }
 
 impl Media {
-    /// A real disk: synced by a thread, salted by the operating system.
+    /// Creates storage for a real disk, synced by a thread and with salts from the operating system.
     pub fn new(disk: Arc<dyn Disk>, keys: KeyRing) -> Self {
         Self { disk, keys, salts: Arc::new(system_salts), syncing: Syncing::Thread, notes: None }
     }
 
-    /// Whether blocking calls may hold up the runtime: only where nothing really blocks.
+    /// Returns whether disk calls really block, and so must not run on the async runtime.
     pub(crate) fn blocks(&self) -> bool {
         matches!(self.syncing, Syncing::Thread)
     }
 
-    /// Opens what the disk holds.
+    /// Opens the log and the snapshots.
     pub(crate) fn open(
         &self,
         config: &Config,
@@ -65,7 +66,7 @@ impl Media {
         Ok((LogStore::new(log, self.syncing.clone(), timings.clone(), timers.clone())?, snapshots))
     }
 
-    /// The log's files.
+    /// Opens the log.
     pub(crate) fn log(&self, config: &Config) -> io::Result<Arc<Log>> {
         let bounds = wal::Config {
             segment_bytes: SEGMENT_BYTES,
@@ -75,14 +76,14 @@ impl Media {
         };
         let opened = Log::open(self.disk.clone(), self.keys.clone(), (self.salts)(), bounds);
         let (log, recovery) = opened.map_err(io::Error::other)?;
-        // Of a new node there is nothing to tell.
+        // A new node has nothing to report.
         if recovery.segments > 0 {
-            tracing::info!(?recovery, "log opened");
+            tracing::info!(?recovery, "opened the Raft log");
         }
         Ok(log)
     }
 
-    /// The snapshots' files.
+    /// Opens the snapshot store.
     pub(crate) fn snapshots(&self) -> io::Result<wal::Snapshots> {
         wal::Snapshots::open(self.disk.clone(), self.keys.clone(), (self.salts)()).map_err(io::Error::other)
     }

@@ -1,7 +1,7 @@
-//! Changing who votes, and seeing how they are: what the decider of voters works with. Main type: [`Status`].
+//! Raft membership changes and replication status, as used by the voter reconciler.
 //!
-//! The policy (how many, who, when) is not here. Every change is one entry of the log; a change of voters is one
-//! joint-consensus step (Raft §6), whatever the number of nodes that change.
+//! The policy for choosing voters is elsewhere. Every change is a log entry, and a voter change is one joint-consensus
+//! step (Raft §6), regardless of how many nodes change.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -16,69 +16,69 @@ use tracing::{debug, info};
 
 use crate::{lease::Written, node::Inner, standing::Memory};
 
-/// How long a change may take until a quorum has it.
+/// Timeout for a membership change to commit.
 const CHANGE_LIMIT: Duration = Duration::from_secs(10);
 
-/// How long a leadership transfer may take.
+/// Timeout of a leadership transfer.
 const TRANSFER_LIMIT: Duration = Duration::from_secs(2);
 
-/// Pause before it is tried again to finish a change of voters.
+/// Delay before retrying to complete an interrupted voter change.
 const FINISH_PAUSE: Duration = Duration::from_millis(200);
 
-/// A learner this many entries behind, or fewer, is as good as a voter.
+/// A learner at most this many entries behind counts as caught up.
 const CAUGHT_UP_LAG: u64 = 100;
 
-/// Why the membership has not been changed.
+/// An error from a membership change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
-    /// Ask the leader.
-    #[error("this node does not lead")]
+    /// This node is not the leader. Contains the leader, if known.
+    #[error("this node is not the leader")]
     NotLeader(Option<NodeId>),
-    /// Another change is under way, or this one makes no sense; look again.
+    /// The change is invalid, or another one is in progress. Check the status again.
     #[error("refused: {0}")]
     Refused(String),
-    /// It may still come into force; look again.
+    /// The change may still take effect. Check the status again.
     #[error("outcome unknown: {0}")]
     Unknown(String),
 }
 
-/// One follower, as its leader sees it.
+/// The leader's view of one follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Follower {
-    /// Which.
+    /// The follower's ID.
     pub id: NodeId,
-    /// The last entry known to be on its disk.
+    /// Index of the last entry known to be on its disk.
     pub matched: u64,
-    /// How many entries it is behind.
+    /// Replication lag, in entries.
     pub lag: u64,
-    /// Behind by so little that it can become a voter.
+    /// Whether the lag is small enough for promotion to voter.
     pub caught_up: bool,
-    /// Its disk was put back to an older state: it does not vote, although it may be a voter, until it is made a learner.
+    /// Whether its disk was rolled back. It then does not vote, even as a voter, until it is made a learner.
     pub rewound: bool,
 }
 
-/// How the group is, as this node sees it.
+/// This node's view of the Raft group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     /// The leader, if one is known.
     pub leader: Option<NodeId>,
-    /// The newest term seen.
+    /// The highest term seen.
     pub term: u64,
-    /// Who votes; while a change is under way, those of both sets.
+    /// The voters. During a change, the union of the old and new sets.
     pub voters: BTreeSet<NodeId>,
-    /// Who receives the log without a vote.
+    /// The nodes that receive the log but do not vote.
     pub learners: BTreeSet<NodeId>,
-    /// A change of voters is under way.
+    /// Whether a voter change is in progress.
     pub changing: bool,
-    /// The last entry in this node's log.
+    /// Index of the last entry in this node's log.
     pub last_log: u64,
-    /// The last entry this node has applied.
+    /// Index of the last entry that this node has applied.
     pub last_applied: u64,
-    /// The last entry in this node's newest snapshot.
+    /// Last index in this node's latest snapshot.
     pub snapshot: u64,
-    /// On the leader: everybody else.
+    /// On the leader: all other nodes of the group.
     pub followers: Vec<Follower>,
-    /// This node's own disk was put back to an older state: it does not vote.
+    /// Whether this node's own disk was rolled back, so that it does not vote.
     pub rewound: bool,
 }
 
@@ -99,7 +99,7 @@ impl Inner {
         )
     }
 
-    /// `retain`: whether voters that are none any more stay as learners.
+    /// Applies a membership change. With `retain`, removed voters stay as learners.
     async fn change(&self, change: ChangeMembers<NodeId, ()>, retain: bool) -> Result<(), MembershipError> {
         outcome(
             timeout(
@@ -112,14 +112,14 @@ impl Inner {
 
     pub(crate) async fn change_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), MembershipError> {
         if voters.is_empty() {
-            return Err(MembershipError::Refused("there must be a voter".into()));
+            return Err(MembershipError::Refused("there must be at least one voter".into()));
         }
         let _alone = self.changing.lock().await;
         self.change(voters.into(), true).await
     }
 
     pub(crate) async fn remove(&self, id: NodeId) -> Result<(), MembershipError> {
-        // Before it looks who votes: a change that ends meanwhile must not be undone.
+        // Lock before reading the voters, so that a change that completes in between is not undone.
         let _alone = self.changing.lock().await;
         let status = self.status();
         if status.voters.contains(&id) {
@@ -132,7 +132,7 @@ impl Inner {
         self.change(ChangeMembers::RemoveNodes(BTreeSet::from([id])), false).await
     }
 
-    /// Returns once another leader is known.
+    /// Transfers leadership, and returns once another leader is known.
     pub(crate) async fn transfer_leader(&self, to: NodeId) -> Result<(), MembershipError> {
         let mut leadership = self.leadership.subscribe();
         self.pulses.resign(leadership.borrow().term);
@@ -141,7 +141,7 @@ impl Inner {
         let moved = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != self.id));
         match timeout(TRANSFER_LIMIT + self.timers.slack() * 2, moved).await {
             Ok(Ok(_)) => Ok(()),
-            _ => Err(MembershipError::Unknown(format!("{to} does not lead yet"))),
+            _ => Err(MembershipError::Unknown(format!("{to} is not the leader yet"))),
         }
     }
 
@@ -171,7 +171,7 @@ impl Inner {
         }
     }
 
-    /// Who votes once the change that is under way is finished.
+    /// Returns the target voter set of the change in progress.
     fn wanted_voters(&self) -> Option<BTreeSet<NodeId>> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -179,7 +179,7 @@ impl Inner {
         sets.last().filter(|_| sets.len() > 1).cloned()
     }
 
-    /// The voter that is furthest and may be elected, to lead after this node.
+    /// Returns the most up-to-date electable voter, as this leader's successor.
     pub(crate) fn heir(&self) -> Option<NodeId> {
         let status = self.status();
         let able = |follower: &&Follower| status.voters.contains(&follower.id) && !follower.rewound;
@@ -188,22 +188,22 @@ impl Inner {
     }
 }
 
-/// Ends changes of voters that whoever began them did not: its leader died between the two entries, or its caller waited no longer.
-/// Until then a majority of both sets must live, and nobody else can vote or be removed.
+/// Completes voter changes that were left in joint consensus, because the leader died between the two entries or the
+/// caller gave up. Until then, both sets need a majority and no other change is possible.
 pub(crate) async fn finish_changes(inner: Arc<Inner>) {
     let mut metrics = inner.raft.server_metrics();
     loop {
         if inner.raft.is_leader() && inner.wanted_voters().is_some() {
-            // Whoever is changing them now has time to end it.
+            // Let a change that is still in progress finish first.
             let alone = inner.changing.lock().await;
             let Some(voters) = inner.wanted_voters() else { continue };
             let finished = inner.change(voters.into(), true).await;
             drop(alone);
             match finished {
-                Ok(()) => info!("a change of voters that was interrupted is finished"),
-                // Also until a new leader's first entry is committed.
+                Ok(()) => info!("completed an interrupted voter change"),
+                // This also fails until a new leader's first entry is committed.
                 Err(error) => {
-                    debug!(%error, "an interrupted change of voters is not finished yet");
+                    debug!(%error, "failed to complete an interrupted voter change; retrying");
                     sleep(FINISH_PAUSE).await;
                 }
             }

@@ -1,4 +1,4 @@
-//! One node's part in the agreement: starts it, hands out its faces, ends it. Main type: [`Node`].
+//! Starts and stops one Raft node, and exposes its services and status.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -44,26 +44,27 @@ use crate::{
 
 pub(crate) type Raft = openraft::Raft<TypeConfig, Machine>;
 
-/// How long handing over leadership may delay a shutdown.
+/// How long a leadership transfer may delay a shutdown.
 const HANDOVER_LIMIT: Duration = Duration::from_secs(1);
 
-/// Between two handovers because of full disks: where all are full, leadership is not to run in circles.
+/// Minimum interval between leadership transfers caused by a full disk, so that leadership does not circle if all disks
+/// are full.
 const FULL_HANDOVER_PERIOD: Duration = Duration::from_secs(30);
 
-/// Why a node could not start.
+/// The reason why a Raft node failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The settings contradict each other.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// Log or snapshot could not be read.
-    #[error("log or snapshot not usable: {0}")]
+    /// The log or a snapshot could not be read.
+    #[error("cannot read the Raft log or snapshot: {0}")]
     Storage(std::io::Error),
     /// Data that was durable has been lost or corrupted. The other voters may still have it.
     #[error("{0}")]
     Damaged(String),
-    /// openraft refused what it read.
-    #[error("log and snapshot do not fit together: {0}")]
+    /// openraft rejected the stored state.
+    #[error("the Raft log and snapshot are inconsistent: {0}")]
     Inconsistent(String),
 }
 
@@ -76,12 +77,13 @@ impl From<std::io::Error> for StartError {
     }
 }
 
-/// The agreement on this node has ended for good: a broken invariant or a failed disk. The process should end.
+/// Raft has permanently stopped on this node because of a violated invariant or a disk failure. The process should
+/// exit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("agreement ended on this node: {0}")]
+#[error("Raft stopped on this node: {0}")]
 pub struct Broken(pub String);
 
-/// One node's part in the agreement, and the [`store::Storage`] of whoever runs on it.
+/// One Raft node, which implements [`store::Storage`].
 pub struct Node {
     pub(crate) inner: Arc<Inner>,
     pub(crate) snapshots: Snapshots,
@@ -95,7 +97,7 @@ impl std::fmt::Debug for Node {
     }
 }
 
-/// What the tasks and services of a node share.
+/// State shared by a node's tasks and services.
 pub(crate) struct Inner {
     pub(crate) id: NodeId,
     pub(crate) config: Config,
@@ -115,20 +117,21 @@ pub(crate) struct Inner {
     pub(crate) reads: ReadIndex,
     pub(crate) sending: Sending,
     pub(crate) in_flight: Semaphore,
-    /// A proposal was refused because this node's disk is full.
+    /// Notified when a proposal is rejected because this node's disk is full.
     pub(crate) refused_full: Notify,
     pub(crate) standings: Arc<Standings>,
-    /// Held while the voters are changed.
+    /// Held during a voter change.
     pub(crate) changing: tokio::sync::Mutex<()>,
-    /// Whether files block their callers.
+    /// Whether disk calls block.
     pub(crate) blocks: bool,
 }
 
 impl Node {
-    /// Starts from what the disk holds; an empty disk waits for [`Node::initialize`] or for a leader to call.
+    /// Starts from the disk's contents. With an empty disk, the node waits for [`Node::initialize`] or for a leader to
+    /// contact it.
     ///
     /// # Errors
-    /// [`StartError`]: retrying does not help.
+    /// Returns a [`StartError`], which is not retryable.
     pub async fn start(id: NodeId, config: Config, media: Media, dial: Arc<dyn Dial>) -> Result<Self, StartError> {
         let timings = Timings::default();
         let timers = Arc::new(Timers::new(&config));
@@ -171,7 +174,8 @@ impl Node {
             blocks: media.blocks(),
             config,
         });
-        // A new disk has forgotten nothing. Who may know more of an old one is read from its log, which takes a moment.
+        // A new disk cannot have lost anything. For an existing disk, the witnesses are read from its log, which takes
+        // a moment.
         if disk == Standing::default() && keep::witnesses(&inner).is_empty() {
             inner.remember(Memory::Whole);
         }
@@ -186,99 +190,99 @@ impl Node {
         Ok(Self { inner, snapshots, timings, tasks: Mutex::new(tasks) })
     }
 
-    /// How long disk and state machine take.
+    /// Returns the disk and state machine latency histograms.
     pub fn timings(&self) -> &Timings {
         &self.timings
     }
 
-    /// Bytes of stored objects, and the limit past which no more are taken.
+    /// Returns the size of the stored objects and the storage quota, in bytes.
     pub fn usage(&self) -> (u64, u64) {
         (self.inner.published.view().bytes(), self.inner.config.state_limit_bytes)
     }
 
-    /// Who this is.
+    /// Returns this node's ID.
     pub fn id(&self) -> NodeId {
         self.inner.id
     }
 
-    /// Answers [`net::Protocol::Raft`].
+    /// Returns the service for [`net::Protocol::Raft`].
     pub fn raft_service(&self) -> Arc<dyn Serve> {
         Arc::new(RaftService { inner: self.inner.clone(), snapshots: self.snapshots.clone() })
     }
 
-    /// Answers the methods [`net::calls::PROPOSE`] and [`net::calls::READ_INDEX`] of
-    /// [`net::Protocol::Rpc`].
+    /// Returns the service for [`net::calls::PROPOSE`] and [`net::calls::READ_INDEX`] of [`net::Protocol::Rpc`].
     pub fn rpc_service(&self) -> Arc<dyn Serve> {
         Arc::new(RpcService(self.inner.clone()))
     }
 
-    /// Who leads, now and from now on.
+    /// Subscribes to leadership changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.subscribe()
     }
 
-    /// How far this node's state has come.
+    /// Subscribes to the position of the applied state.
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.inner.published.progress.subscribe()
     }
 
-    /// Founds a cluster of this one voter.
+    /// Bootstraps a Raft group with this node as its only voter.
     ///
     /// # Errors
-    /// [`MembershipError::Refused`] where the node belongs to a cluster already.
+    /// Returns [`MembershipError::Refused`] if the node already belongs to a cluster.
     pub async fn initialize(&self) -> Result<(), MembershipError> {
         self.inner.initialize().await
     }
 
-    /// Sends the log to a further node, without giving it a vote. On the leader only. Safe to repeat.
+    /// Adds a learner. Leader only, and idempotent.
     ///
     /// # Errors
-    /// [`MembershipError`].
+    /// See [`MembershipError`].
     pub async fn add_learner(&self, id: NodeId) -> Result<(), MembershipError> {
         self.inner.add_learner(id).await
     }
 
-    /// Makes exactly these the voters, in one joint step; former voters stay as learners. On the leader only.
-    /// They must be learners or voters already, and should have caught up (see [`Node::status`]).
+    /// Replaces the voter set in one joint-consensus step. Former voters become learners. Leader only.
+    ///
+    /// The new voters must already be learners or voters, and should have caught up (see [`Node::status`]).
     ///
     /// # Errors
-    /// [`MembershipError`].
+    /// See [`MembershipError`].
     pub async fn change_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), MembershipError> {
         self.inner.change_voters(voters).await
     }
 
-    /// Sends the log to this node no longer, nor asks for its vote. On the leader only.
+    /// Removes a voter or learner from the group. Leader only.
     ///
     /// # Errors
-    /// [`MembershipError`]; the last voter cannot be removed.
+    /// See [`MembershipError`]. The last voter cannot be removed.
     pub async fn remove(&self, id: NodeId) -> Result<(), MembershipError> {
         self.inner.remove(id).await
     }
 
-    /// Hands leadership to this voter. On the leader only.
+    /// Transfers leadership to another voter. Leader only.
     ///
     /// # Errors
-    /// [`MembershipError::Unknown`] where it does not lead in time.
+    /// Returns [`MembershipError::Unknown`] if no other node becomes the leader in time.
     pub async fn transfer_leader(&self, to: NodeId) -> Result<(), MembershipError> {
         self.inner.transfer_leader(to).await
     }
 
-    /// How the group is, as this node sees it.
+    /// Returns this node's view of the Raft group.
     pub fn status(&self) -> Status {
         if self.inner.is_obsolete() { Status::default() } else { self.inner.status() }
     }
 
-    /// Whether openraft's state is as openraft holds it must be: what is purged, in a snapshot, applied, committed, written
-    /// and accepted lies in this order. For simulations.
+    /// Checks openraft's invariants: the purged, snapshot, applied, committed, written and accepted positions are in
+    /// that order. For simulations.
     ///
     /// # Errors
-    /// [`Broken`] with the relation that does not hold, or where the agreement has ended.
+    /// Returns the violated invariant, or the reason why Raft has stopped.
     pub async fn examine(&self) -> Result<(), Broken> {
         let examined = self.inner.raft.with_raft_state(|state| state.validate().map_err(|error| error.to_string()));
         examined.await.map_err(|fatal| Broken(fatal.to_string()))?.map_err(Broken)
     }
 
-    /// Returns only once the agreement has ended on this node although nobody shut it down.
+    /// Waits until Raft stops unexpectedly on this node.
     pub async fn broken(&self) -> Broken {
         let mut metrics = self.inner.raft.data_metrics();
         loop {
@@ -291,52 +295,55 @@ impl Node {
             if metrics.changed().await.is_err() {
                 let state = self.inner.raft.metrics().borrow_watched().running_state.clone();
                 return Broken(
-                    state.err().map_or_else(|| "it ended without a reason".into(), |fatal| fatal.to_string()),
+                    state.err().map_or_else(|| "no reason was reported".into(), |fatal| fatal.to_string()),
                 );
             }
         }
     }
 
-    /// Hands leadership over, if it has it and there is who can take it. Writes wait for the successor meanwhile.
+    /// Transfers leadership if this node is the leader and has a successor. Writes wait for the successor in the
+    /// meantime.
     pub async fn hand_over(&self) {
         if self.inner.raft.is_leader()
             && let Some(heir) = self.inner.heir()
         {
             let moved = timeout(HANDOVER_LIMIT + self.inner.timers.slack(), self.inner.transfer_leader(heir)).await;
-            info!(%heir, handed_over = matches!(moved, Ok(Ok(()))), "leader stops");
+            info!(%heir, handed_over = matches!(moved, Ok(Ok(()))), "leader is shutting down");
         }
     }
 
-    /// Hands leadership over, if it has it, and stops. What is not on disk yet was not acknowledged.
+    /// Transfers leadership if this node has it, and stops. Entries that are not yet durable have not been
+    /// acknowledged.
     pub async fn shutdown(&self) {
         self.hand_over().await;
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.shutdown().await;
         if let Err(error) = self.inner.raft.shutdown().await {
-            warn!(%error, "agreement did not stop cleanly");
+            warn!(%error, "Raft did not stop cleanly");
         }
         self.inner.published.hub.disconnect_all();
     }
 }
 
 impl Inner {
-    /// Whether neither a leader nor, on the leader, a quorum has been heard for longer than an election takes.
+    /// Returns whether there has been no contact with a leader (on the leader, with a quorum) for longer than an
+    /// election takes.
     pub(crate) fn is_leaderless(&self) -> bool {
         self.contact.age(&self.raft) > self.timers.leaderless_limit()
     }
 }
 
-/// A voter without others need not wait for anybody's silence.
+/// A sole voter need not wait for an election timeout.
 pub(crate) async fn elect_the_only_voter(inner: &Inner) {
     if inner.raft.voter_ids().eq([inner.id])
         && inner.standings.may_vote()
         && let Err(fatal) = inner.raft.trigger().elect(false).await
     {
-        warn!(error = %fatal, "not elected at once");
+        warn!(error = %fatal, "failed to start an immediate election");
     }
 }
 
-/// Clients of a node that lost the cluster are to go elsewhere.
+/// Closes the watches while there is no leader, so that their clients move to another node.
 async fn end_watches_without_leader(inner: Arc<Inner>) {
     loop {
         let (age, limit) = (inner.contact.age(&inner.raft), inner.timers.leaderless_limit());
@@ -348,7 +355,7 @@ async fn end_watches_without_leader(inner: Arc<Inner>) {
     }
 }
 
-/// One full disk is not to stop the writes of all: another voter may have room.
+/// Transfers leadership when the disk is full, because another voter may have space.
 async fn hand_over_when_full(inner: Arc<Inner>) {
     loop {
         inner.refused_full.notified().await;
@@ -357,7 +364,7 @@ async fn hand_over_when_full(inner: Arc<Inner>) {
         }
         let Some(heir) = inner.heir() else { continue };
         let moved = timeout(HANDOVER_LIMIT + inner.timers.slack(), inner.transfer_leader(heir)).await;
-        warn!(%heir, handed_over = matches!(moved, Ok(Ok(()))), "leader's disk is full");
+        warn!(%heir, handed_over = matches!(moved, Ok(Ok(()))), "the leader's disk is full");
         sleep_until(Instant::now() + FULL_HANDOVER_PERIOD).await;
     }
 }

@@ -1,7 +1,7 @@
-//! Sends a leader's signs of life, for as long as it is told to. Main type: [`Pacemaker`].
+//! Sends a leader's heartbeat datagrams.
 //!
-//! It has a thread that does nothing else: a leader whose runtime is busy for a moment is not replaced, and one at rest does not wake its runtime
-//! for each.
+//! It uses a dedicated thread, so that a leader whose runtime is briefly busy is not replaced, and an idle leader does
+//! not wake its runtime for each heartbeat.
 
 use std::{sync::Arc, thread, time::Duration};
 
@@ -10,24 +10,24 @@ use tokio::sync::watch;
 
 use crate::node::Inner;
 
-/// What is to be sent.
+/// The term and recipients of the heartbeats.
 #[derive(Debug)]
 pub(crate) struct Beat {
     pub(crate) term: u64,
     pub(crate) to: Vec<NodeId>,
 }
 
-/// Ends when it is dropped.
+/// Sends heartbeat datagrams until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Pacemaker {
     _told: watch::Sender<Beat>,
 }
 
 impl Pacemaker {
-    /// In a simulation, and where no thread is to be had, it is a task.
+    /// Starts the sender. It runs as a task in simulations, or if no thread can be spawned.
     pub(crate) fn start(inner: &Arc<Inner>, beat: Beat) -> Self {
         let ((told, beat), inner_weak) = (watch::channel(beat), Arc::downgrade(inner));
-        // Tells when the next is due.
+        // Returns the delay until the next heartbeat.
         let send = move || {
             let inner = inner_weak.upgrade().filter(|_| beat.has_changed().is_ok())?;
             beat.borrow().send(&inner);
@@ -56,7 +56,7 @@ fn period(inner: &Inner) -> Duration {
 }
 
 impl Beat {
-    /// A leader that hangs hears no more that they arrive, and falls silent.
+    /// A hung leader stops receiving confirmations that its datagrams arrive, and so stops sending them.
     fn send(&self, inner: &Inner) {
         if inner.pulses.arrive_until(&self.to).is_some() && !inner.pulses.has_resigned(self.term) {
             self.to.iter().for_each(|id| _ = inner.dial.pulse(*id, Protocol::Raft, self.term));

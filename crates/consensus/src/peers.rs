@@ -1,7 +1,7 @@
-//! The calls openraft makes to other nodes, over [`net::Dial`]. Main type: [`Peers`].
+//! openraft's network layer, implemented on [`net::Dial`].
 //!
-//! Replication is one long channel per follower on which requests are pipelined (Raft dissertation §10.2.1); the
-//! rest are unary. Every call has a deadline: a peer that is silent is a peer that is gone.
+//! Replication uses one long-lived channel per follower with pipelined requests (Raft dissertation §10.2.1). All other
+//! calls are unary. Every call has a deadline, after which the peer counts as unreachable.
 
 use std::{future::Future, io, sync::Arc, time::Duration};
 
@@ -35,42 +35,42 @@ use crate::{
 
 mod append;
 
-/// How long opening a channel may take: a handshake on a long path, with a lost packet. Each peer has its own task, so a
-/// dead one delays no other.
+/// Timeout for opening a channel: a handshake on a high-latency path with one lost packet. Each peer has its own task,
+/// so a dead peer delays no other.
 pub(crate) const OPEN_LIMIT: Duration = Duration::from_secs(3);
 
-/// How long a pre-vote may take. An older reply says little about the present.
+/// Timeout of a pre-vote. An older reply says little about the present.
 const PRE_VOTE_LIMIT: Duration = Duration::from_secs(3);
 
-/// How long a follower may take for one piece of a snapshot: a quarter of a MiB, behind whatever its disk does.
+/// Timeout for a follower to accept one 256 KiB snapshot chunk, including any disk stall.
 const PIECE_LIMIT: Duration = Duration::from_secs(30);
 
-/// Pause after a failed append channel. openraft opens the next one at once, which a peer that refuses at once
-/// would turn into a busy loop.
+/// Delay after a failed append channel. openraft reopens it immediately, which would be a busy loop with a peer that
+/// rejects immediately.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Why a call gave no answer. None of them says whether the peer has acted.
+/// A failed call. In every case the peer may or may not have acted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CallError {
-    #[error("no channel")]
+    #[error("failed to open a channel")]
     Dial(#[from] DialError),
     #[error("channel failed")]
     Channel(#[from] ChannelError),
-    #[error("peer ended the channel without an answer")]
+    #[error("the peer closed the channel without a response")]
     NoAnswer,
-    #[error("no answer within {0:?}")]
+    #[error("no response within {0:?}")]
     Late(Duration),
-    #[error("answer not understood")]
+    #[error("failed to decode the response")]
     Decode(#[from] DecodeError),
     #[error("peer failed: {0}")]
     Remote(String),
     #[error("an earlier vote request is still unanswered")]
     VotePending,
-    #[error("local snapshot not readable")]
+    #[error("failed to read the local snapshot")]
     Local(#[from] io::Error),
 }
 
-/// Makes one [`Peer`] per follower and task.
+/// Creates one [`Peer`] per follower and task.
 #[derive(Clone)]
 pub(crate) struct Peers {
     pub(crate) dial: Arc<dyn Dial>,
@@ -87,15 +87,16 @@ impl Peers {
     }
 }
 
-/// One other node, as openraft reaches it.
+/// openraft's connection to one other node.
 pub(crate) struct Peer {
     id: NodeId,
     shared: Peers,
-    /// An append channel with no answer due. Each heartbeat is a stream of one request to openraft, and would open one.
+    /// An idle append channel for reuse. openraft treats each heartbeat as a stream of one request, which would
+    /// otherwise open a new channel.
     kept: append::Kept,
 }
 
-/// Opens a channel, or fails in time.
+/// Opens a channel with a timeout.
 pub(crate) async fn open(
     dial: &dyn Dial,
     to: NodeId,
@@ -106,7 +107,7 @@ pub(crate) async fn open(
     Ok(timeout(limit, dial.open(to, protocol, method)).await.map_err(|_| CallError::Late(limit))??)
 }
 
-/// Sends one frame and awaits one.
+/// Sends one frame and waits for one in response.
 pub(crate) async fn exchange(channel: &mut Channel, request: &[u8]) -> Result<bytes::Bytes, CallError> {
     channel.send(request).await?;
     channel.finish().await?;
@@ -128,8 +129,8 @@ impl Peer {
         timeout(limit, call).await.map_err(|_| CallError::Late(limit))?
     }
 
-    /// The last entry of a large request, if the follower turns out to have it. A new leader finds the end of each
-    /// follower's log by binary search and sends a full batch with every probe, which takes seconds on a thin link.
+    /// Returns the last entry of a large request if the follower already has it. A new leader finds the end of each
+    /// follower's log by binary search and sends a full batch with every probe, which takes seconds on a slow link.
     async fn already_has(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
         let size = |entry: &Entry| if let EntryPayload::Normal(command) = &entry.payload { command.0.len() } else { 0 };
         let (first, last) = (request.entries.first()?.log_id, request.entries.last()?.log_id);
@@ -144,8 +145,8 @@ impl Peer {
         StreamAppendResult::<TypeConfig>::from(reply).ok().flatten().filter(|stored| *stored == last)
     }
 
-    /// However long it takes, as long as it goes on; the last answer comes once the follower has it on its disk, within
-    /// `limit`.
+    /// Sends a snapshot, with no overall deadline as long as it makes progress. The final response must arrive within
+    /// `limit`, once the follower has persisted the snapshot.
     async fn send_snapshot(
         &self,
         header: wire::SnapshotHeader,
@@ -165,7 +166,7 @@ impl Peer {
     }
 }
 
-/// The answer in a frame.
+/// Decodes a response frame.
 pub(crate) fn unwrap_reply<A: DeserializeOwned>(frame: &[u8]) -> Result<A, CallError> {
     match codec::decode::<Reply<A>>(frame)? {
         Reply::Ok(answer) => Ok(answer),
@@ -173,12 +174,12 @@ pub(crate) fn unwrap_reply<A: DeserializeOwned>(frame: &[u8]) -> Result<A, CallE
     }
 }
 
-/// With a pause before the next try: the peer was not reached.
+/// Maps to an error that makes openraft back off before retrying.
 fn unreachable_peer(error: CallError) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::new(&error))
 }
 
-/// Tried again soon: the peer was there a moment ago.
+/// Maps to an error that openraft retries soon, because the peer was just reachable.
 fn broken(error: CallError) -> RPCError<TypeConfig> {
     RPCError::Network(NetworkError::new(&error))
 }

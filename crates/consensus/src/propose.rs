@@ -1,8 +1,8 @@
-//! From a command to its outcome, on whatever node it was made. Main type: [`Attempt`].
+//! Proposes a command and returns its outcome, on any node.
 //!
-//! The leader appends the command; other nodes forward it to the leader. It is sent again, under the same request id, if
-//! the channel breaks or the leader changes: the store applies a request once. A slow attempt is never repeated, because
-//! the copy would queue behind the original.
+//! The leader appends the command; other nodes forward it to the leader. It is sent again, under the same request ID,
+//! if the channel breaks or the leader changes. The store applies each request only once. A slow attempt is never
+//! repeated, because the copy would queue behind the original.
 
 use std::{pin::pin, time::Duration};
 
@@ -14,29 +14,29 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{codec, leadership, limits, node::Inner, peers, types::Proposal, wire::ProposeResponse};
 
-/// Pause before another try where leadership has not changed meanwhile.
+/// Delay before a retry if the leader has not changed.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// How often a waiting proposal checks whether the leader's disk has filled up.
 const FULL_CHECK_PERIOD: Duration = Duration::from_secs(3);
 
-/// How long the proposals of a group wait for a leader whose disk is not full: a handover or a compaction, with time to spare.
+/// How long a proposal waits for a leader whose disk is not full: enough for a leadership transfer or a compaction.
 const FULL_LIMIT: Duration = Duration::from_secs(3);
 
 const NOT_COMMITTED: &str = "no quorum accepted the write in time";
 
-/// What came of sending a command once.
+/// The result of one attempt to propose a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Attempt {
-    /// Applied at this index of the log.
+    /// Applied at this log index.
     Applied(u64, Outcome),
-    /// Surely not applied; another try may succeed.
+    /// Not applied. A retry may succeed.
     NotLeader(Option<NodeId>),
-    /// Surely not applied, nor will another try be.
+    /// Not applied, and a retry will fail too.
     Refused(String),
-    /// Surely not applied: the leader's disk has no room.
+    /// Not applied, because the leader's disk is full.
     Full(String),
-    /// May be applied yet.
+    /// The command may still be applied.
     Unknown(String),
 }
 
@@ -49,11 +49,11 @@ impl Inner {
         let bytes = store::wire::encode_command(command).map_err(|error| WriteError::NotAccepted(error.to_string()))?;
         let deadline = self.propose_deadline();
         let Ok(Ok(_permit)) = timeout_at(deadline, self.in_flight.acquire()).await else {
-            return Err(WriteError::NotAccepted("too many proposals are under way".into()));
+            return Err(WriteError::NotAccepted("too many proposals are in flight".into()));
         };
         let (index, outcome) = self.propose_until(bytes.into(), deadline).await?;
         self.wait_applied(index).await.ok_or_else(|| {
-            WriteError::Unknown(format!("entry {index} is applied elsewhere, but has not reached this node"))
+            WriteError::Unknown(format!("entry {index} is committed, but has not reached this node yet"))
         })?;
         Ok(outcome)
     }
@@ -73,10 +73,10 @@ impl Inner {
             match self.while_progressing(deadline, self.attempt(leader, bytes.clone())).await {
                 Some(Attempt::Applied(index, outcome)) => return Ok((index, outcome)),
                 Some(Attempt::Refused(reason)) if doubt.is_none() => return Err(WriteError::NotAccepted(reason)),
-                // Asked again while another voter, which may have room, takes over.
+                // Retry while another voter, which may have space, takes over.
                 Some(Attempt::Full(_)) if Instant::now() < full_until => {}
                 Some(Attempt::Full(reason)) if doubt.is_none() => return Err(WriteError::Full(reason)),
-                // An earlier try may be in the log of the leader that has no room now: it may be applied yet.
+                // An earlier attempt may be in the full leader's log, and may still be applied.
                 Some(Attempt::Full(reason)) => return Err(WriteError::Unknown(reason)),
                 Some(Attempt::Refused(reason) | Attempt::Unknown(reason)) => doubt = Some(reason),
                 Some(Attempt::NotLeader(next)) => hint = next.filter(|next| Some(*next) != leader),
@@ -94,7 +94,8 @@ impl Inner {
         }
     }
 
-    /// How long a proposal waits for a leader whose disk has free space: another voter, or this one after compaction.
+    /// Returns how long a proposal waits for a leader whose disk has free space: another voter, or this one after
+    /// compaction.
     fn wait_for_space(&self) -> Duration {
         let others = self.raft.voter_ids().nth(1).is_some();
         let can_compact = self.log.first() <= self.published.progress.borrow().index;
@@ -116,8 +117,8 @@ impl Inner {
         }
     }
 
-    /// Refuses what could only lie in wait on a node that was cut off: a leader among a minority does not know yet that
-    /// others lead, and what it takes may be applied or lost once it is back.
+    /// Rejects proposals on a partitioned node. A leader in a minority does not know that it was replaced, and what it
+    /// accepts may be either applied or lost later.
     fn in_touch(&self) -> Result<(), String> {
         if !self.is_leaderless() {
             return Ok(());
@@ -131,7 +132,7 @@ impl Inner {
         attempt.unwrap_or_else(|| Attempt::Unknown(NOT_COMMITTED.into()))
     }
 
-    /// Proposes to this node's own Raft, which must lead.
+    /// Proposes to this node's own Raft instance, which must be the leader.
     async fn propose_here(&self, bytes: Bytes) -> Attempt {
         let _window = self.transfers.admit(bytes.len()).await;
         let full = || format!("no space is left on the disk of {}; free disk space on the voters", self.id);
@@ -179,7 +180,7 @@ impl Inner {
             () = &mut succeeded => return Attempt::NotLeader(self.leadership.borrow().leader),
             opened = open => opened,
         };
-        let Ok(mut channel) = opened else { return Attempt::NotLeader(None) }; // nothing was sent
+        let Ok(mut channel) = opened else { return Attempt::NotLeader(None) }; // Nothing was sent.
         let answer = tokio::select! {
             answer = self.transfers.upload(bytes.len(), peers::exchange(&mut channel, bytes)) => answer,
             () = succeeded => return Attempt::Unknown(format!("{leader} is no longer the leader")),

@@ -1,4 +1,4 @@
-//! What is known of the leader's signs of life, on both sides. Main type: [`Pulses`].
+//! Tracks the delivery of heartbeat datagrams, on both the leader and its followers.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -6,58 +6,60 @@ use net_cluster::NodeId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A leader whose pulses arrive calls its followers only so often.
+/// Interval between heartbeat RPCs while the leader's datagrams arrive.
 pub(crate) const CALL_PERIOD: Duration = Duration::from_secs(1);
 
-/// How long the answer to a call is good: until the next, and half a second for its answer. Then the leader calls as often as it would pulse, and
-/// only where no quorum answers that for the length of its lease it gives way.
+/// How long a follower's confirmation is valid: until the next RPC, plus half a second for its response. After that the
+/// leader sends RPCs at the full heartbeat rate, and steps down only if no quorum responds within its lease.
 pub(crate) const WORD_LASTS: Duration = Duration::from_millis(1500);
 
-/// See the module.
+/// The delivery state of heartbeat datagrams.
 #[derive(Debug, Default)]
 pub(crate) struct Pulses {
-    /// When one came of the leader that this node follows, and its term.
+    /// Time and term of the last datagram from this node's leader.
     heard: Mutex<Option<(Instant, u64)>>,
-    /// When followers said last that this node's arrive.
+    /// When each follower last confirmed that this node's datagrams arrive.
     arrived: Mutex<BTreeMap<NodeId, Instant>>,
-    /// The term in which this node has handed leadership over.
+    /// The term in which this node transferred leadership.
     resigned: Mutex<Option<u64>>,
 }
 
 impl Pulses {
-    /// The leader of this term lives.
+    /// Records a datagram from the leader of `term`.
     pub(crate) fn hear(&self, term: u64) {
         *self.heard.lock() = Some((Instant::now(), term));
     }
 
-    /// When it showed that last.
+    /// Returns when the last datagram arrived.
     pub(crate) fn heard(&self) -> Option<Instant> {
         self.heard.lock().map(|(at, _)| at)
     }
 
-    /// Whether those of this term's leader arrive here, as it is told when it calls. The next one may know of none.
+    /// Returns whether datagrams from this term's leader arrive here, for the response to its RPC. The next leader may
+    /// not support them.
     pub(crate) fn arrive_from(&self, term: u64) -> bool {
         self.heard.lock().is_some_and(|(at, of)| of == term && at.elapsed() < CALL_PERIOD * 2)
     }
 
-    /// This follower says that they arrive there.
+    /// Records a follower's confirmation.
     pub(crate) fn note_arrival(&self, at: NodeId) {
         self.arrived.lock().insert(at, Instant::now());
     }
 
-    /// Until when they are known to at all of these, if they are now.
+    /// Returns until when delivery to all of `followers` is confirmed, or `None` if it is not confirmed now.
     pub(crate) fn arrive_until(&self, followers: &[NodeId]) -> Option<Instant> {
         let (arrived, now) = (self.arrived.lock(), Instant::now());
         let oldest = followers.iter().try_fold(now, |oldest, id| Some(oldest.min(*arrived.get(id)?)))?;
         Some(oldest + WORD_LASTS).filter(|until| *until > now)
     }
 
-    /// Another is to lead after this term: openraft takes no proposals any more, so nobody is to wait for this node.
+    /// Records a leadership transfer. openraft accepts no more proposals, so followers must not keep waiting for this
+    /// node.
     pub(crate) fn resign(&self, term: u64) {
         *self.resigned.lock() = Some(term);
     }
 
-    /// Whether this node has handed over what it leads in this term.
+    /// Returns whether this node has transferred its leadership of `term`.
     pub(crate) fn has_resigned(&self, term: u64) -> bool {
         *self.resigned.lock() == Some(term)
     }
@@ -68,11 +70,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_sends_pulses_is_told_that_they_arrive() {
+    fn confirms_delivery_only_to_sending_leader() {
         let pulses = Pulses::default();
         assert!(!pulses.arrive_from(3));
         pulses.hear(3);
         assert!(pulses.arrive_from(3));
-        assert!(!pulses.arrive_from(4), "the next leader may run a release that does not understand it");
+        assert!(!pulses.arrive_from(4), "the next leader may run a release without heartbeat datagrams");
     }
 }

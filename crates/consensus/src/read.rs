@@ -1,7 +1,7 @@
-//! Linearizable reads by ReadIndex (Raft dissertation §6.4). Main type: [`ReadIndex`].
+//! Linearizable reads with ReadIndex (Raft dissertation §6.4).
 //!
-//! Readers that come while a round is under way share the next one: a round serves those who came before it began,
-//! however many they are.
+//! Reads are batched: one round serves all readers that arrived before it began, and those that arrive during a round
+//! share the next.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,25 +19,25 @@ use tokio::{
 
 use crate::{codec, leadership, node::Inner, peers, wire::ReadIndexResponse};
 
-/// Readers that may wait for a round; more are refused, since no quorum would answer them in time either.
+/// Maximum readers waiting for a round. Further ones are rejected, since they would time out anyway.
 const WAITING_LIMIT: usize = 100_000;
 
-/// Pause before another try where leadership has not changed meanwhile.
+/// Delay before a retry if the leader has not changed.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// The readers who wait for the next round.
+/// The readers that wait for the next round.
 #[derive(Debug, Default)]
 pub(crate) struct ReadIndex(Mutex<Waiting>);
 
 #[derive(Debug, Default)]
 struct Waiting {
-    /// A task is answering.
+    /// Whether a task is running rounds.
     running: bool,
     readers: Vec<oneshot::Sender<u64>>,
 }
 
 impl Inner {
-    /// Returns once this node's state contains all that was acknowledged anywhere before the call.
+    /// Waits until this node's state includes every write acknowledged before the call.
     pub(crate) async fn linearize(self: &Arc<Self>) -> Result<(), ReadError> {
         let no_quorum = || ReadError::NoQuorum(self.config.read_timeout);
         let deadline = Instant::now() + self.read_timeout();
@@ -64,7 +64,7 @@ impl Inner {
         Some(told)
     }
 
-    /// Runs rounds until nobody waits.
+    /// Runs rounds until no reader is waiting.
     async fn answer_readers(self: Arc<Self>) {
         loop {
             let readers = {
@@ -78,13 +78,13 @@ impl Inner {
             let deadline = Instant::now() + self.read_timeout();
             if let Ok(index) = timeout_at(deadline, self.round()).await {
                 for reader in readers {
-                    let _ = reader.send(index); // a reader may have given up
+                    let _ = reader.send(index); // The reader may have timed out.
                 }
             }
         }
     }
 
-    /// The index that the present leader, once confirmed, has committed.
+    /// Returns the commit index of the current leader, after a quorum has confirmed it.
     async fn round(&self) -> u64 {
         let _needing = self.need.begin();
         let mut leadership = self.leadership.subscribe();
@@ -115,7 +115,7 @@ impl Inner {
         }
     }
 
-    /// Asks this node's own Raft, which must lead.
+    /// Gets the read index from this node's own Raft instance, which must be the leader.
     pub(crate) async fn read_index_here(&self) -> ReadIndexResponse {
         // Only replies to heartbeats sent after this call count.
         let fresh = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(self.read_timeout());

@@ -1,4 +1,4 @@
-//! Frees a full disk by compacting the log early. Main type: [`Reclaim`].
+//! Frees a full disk by compacting the log early.
 //!
 //! The log reserves space for the next snapshot, so that one can be written when nothing else can.
 
@@ -19,12 +19,14 @@ const REQUESTS_BYTES: u64 = 2 << 20;
 /// If the log could grow by this many bytes after an attempt, that attempt freed space.
 const USEFUL_BYTES: u64 = 1 << 20;
 
-/// The space to reserve for a snapshot without the watch window. Each record has 64 bytes of metadata and framing.
+/// Returns the space to reserve for a snapshot without the watch window. Each record has 64 bytes of metadata and
+/// framing.
 pub(crate) fn snapshot_reserve(state: &View) -> u64 {
     (state.bytes() + state.bytes() / 8 + state.len() as u64 * 64 + REQUESTS_BYTES).next_multiple_of(STEP)
 }
 
-/// The snapshot to write on a full disk. It loses the watch window, which expires watches, only if it would not fit otherwise.
+/// Returns the snapshot to write on a full disk. Its watch window is dropped, which expires watches, only if it would
+/// not fit otherwise.
 pub(crate) fn fitted(snapshot: Snapshot) -> Snapshot {
     let mut sizes = snapshot.chunks().map(|chunk| chunk.map_or(u64::MAX, |chunk| chunk.len() as u64));
     let fits = sizes.try_fold(snapshot_reserve(&snapshot.view()), u64::checked_sub).is_some();
@@ -80,8 +82,8 @@ impl Reclaim {
         true
     }
 
-    /// Whether the log should be purged up to the snapshot, with nothing kept for followers. Replacing the old snapshot
-    /// can free just enough that the disk no longer counts as full.
+    /// Returns whether the log should be purged up to the snapshot, with nothing kept for followers. Replacing the old
+    /// snapshot can free just enough that the disk no longer counts as full.
     pub(crate) fn wants_purge(&self, first_entry: u64, snapshot: u64) -> bool {
         (first_entry..=snapshot).contains(&self.purge_to) && self.purge_to > 0
     }
@@ -111,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_is_purged_once_after_the_snapshot_is_written() {
+    fn purges_once_after_snapshot_is_written() {
         let mut reclaim = Reclaim::default();
         assert!(!reclaim.wants_purge(0, 10) && reclaim.wants_snapshot(FULL));
         assert_eq!(

@@ -1,9 +1,9 @@
-//! Reads what a disk records while no node runs on it, and founds a new history on a fresh disk with one voter: what
-//! `mesh recover` and `mesh restore` stand on; and gives out a running node's state for `mesh backup`. Main type: [`Recorded`].
+//! Offline access to a node's Raft state, for `mesh recover` and `mesh restore`: reads a stopped node's disk, and
+//! starts a new single-voter history on an empty one. Also takes the snapshot for `mesh backup`.
 //!
-//! Raft has no such step: it breaks the promise that what was acknowledged stays. So the new history lies apart from the
-//! old one in term, index and revision: whatever a node of the old one holds, a snapshot of the new one takes its place.
-//! Who belongs to the new history is the caller's command.
+//! Raft has no such step, and it may lose acknowledged writes. The new history therefore starts far ahead of the old
+//! one in term, index and revision, so that its snapshot replaces whatever a node of the old history holds. The
+//! caller's command defines the new membership.
 
 use std::{collections::BTreeSet, io};
 
@@ -15,49 +15,49 @@ use crate::{
     codec, config::APPEND_BYTES, config::Config, media::Media, node::Node, snapshot, snapshot::Reassembly, wire,
 };
 
-/// How far the term moves on: past all elections that nodes of the old history can have held meanwhile.
+/// How far the term advances: beyond any election that nodes of the old history can have held.
 const TERM_JUMP: u64 = 1_000_000;
 
-/// Why a disk's record could not be read, or a new history not be founded. The old disk is as before.
+/// An error while reading a disk or starting a new history. The old disk is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// Log or snapshot could not be read or written.
-    #[error("log or snapshot not usable: {0}")]
+    /// The log or a snapshot could not be read or written.
+    #[error("cannot access the Raft log or snapshot: {0}")]
     Storage(#[from] io::Error),
-    /// Nothing was ever written here.
-    #[error("this disk holds no state: nothing to start from")]
+    /// The disk is empty.
+    #[error("this disk holds no state to recover from")]
     Empty,
-    /// A part of the log is missing.
+    /// Part of the log is missing.
     #[error("entry {0} of the log is missing: a snapshot was lost")]
     Gap(u64),
-    /// The command did not fit the state.
-    #[error("the state does not allow it: {0}")]
+    /// The store rejected the recovery command.
+    #[error("the stored state rejects the recovery: {0}")]
     Refused(String),
 }
 
-/// What a disk records: the state with every entry of the log applied.
+/// The state on a disk, with every log entry applied.
 ///
-/// Also those of which this node did not hear that a quorum has them: each may have been acknowledged, and a write that was
-/// not may come into being at any time.
+/// That includes entries not known to be committed: each may have been acknowledged, and applying an unacknowledged
+/// write is always allowed.
 #[derive(Debug)]
 pub struct Recorded {
-    /// The state.
+    /// The resulting state.
     pub state: State,
-    /// Who voted, as far as this node knew.
+    /// The voters according to this node's log.
     pub voters: BTreeSet<NodeId>,
-    /// Entries at the end of the log of which this node did not know whether a quorum has them.
+    /// Number of entries at the end of the log that are not known to be committed.
     pub unconfirmed: u64,
-    /// How far [`found_anew`] advances the revision: past every revision that a client may have seen.
+    /// How far [`start_new_history`] advances the revision: past every revision that a client may have seen.
     pub revision_jump: u64,
-    /// The newest term heard of.
+    /// The highest term seen.
     term: u64,
 }
 
 impl Recorded {
-    /// Reads it from a disk that no node runs on. Blocks.
+    /// Reads the disk of a stopped node. Blocks.
     ///
     /// # Errors
-    /// [`RecoverError`].
+    /// See [`RecoverError`].
     pub fn read(media: &Media) -> Result<Self, RecoverError> {
         let log = media.log(&Config::default())?;
         let mut recorded = Self::of(State::default());
@@ -71,7 +71,7 @@ impl Recorded {
         Ok(recorded)
     }
 
-    /// As if a disk had recorded this state and nothing after it.
+    /// Wraps a state as if it had been read from a disk with no further log entries.
     pub fn of(state: State) -> Self {
         let term = state.applied().term;
         Self { state, voters: BTreeSet::new(), unconfirmed: 0, revision_jump: RECOVERY_JUMP, term }
@@ -89,12 +89,12 @@ impl Recorded {
         Ok(())
     }
 
-    /// Applies what the log holds beyond the snapshot.
+    /// Applies the log entries after the snapshot.
     fn take_log(&mut self, log: &Log) -> Result<(), RecoverError> {
         let committed = log.committed().map(|id| codec::decode::<wire::LogId>(&id)).transpose();
         let committed = committed.map_err(io::Error::other)?.map_or(0, |id| id.index);
         let range = log.range();
-        // The first entry of all has index 0; a state that has applied nothing says 0 too.
+        // The first entry has index 0, which is also the applied index of an empty state.
         let fresh = self.state == State::default();
         let mut next = if fresh { 0 } else { self.state.applied().index + 1 };
         if !range.is_empty() && range.start > next {
@@ -134,23 +134,23 @@ impl Recorded {
     }
 }
 
-/// Why a running node's state was not given out.
+/// An error while taking a backup snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum PictureError {
-    /// Nobody can tell whether this node's state is the newest.
+    /// The linearizable read failed.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// The agreement ended.
-    #[error("agreement ended on this node: {0}")]
+    /// Raft has stopped.
+    #[error("Raft stopped on this node: {0}")]
     Ended(String),
 }
 
 impl Node {
-    /// This node's state, with all that was acknowledged anywhere before the call. Without what happened before: past
-    /// events and answers to past requests are left out, as a new history forgets them.
+    /// Returns a snapshot that includes every write acknowledged before the call. Past watch events and cached request
+    /// results are omitted, because a restore discards them.
     ///
     /// # Errors
-    /// [`PictureError`].
+    /// See [`BackupSnapshotError`].
     pub async fn picture(&self) -> Result<Snapshot, PictureError> {
         self.inner.linearize().await?;
         let state = self.inner.raft.with_state_machine(|machine| {
@@ -163,11 +163,12 @@ impl Node {
     }
 }
 
-/// Founds a new history on an empty disk: the recorded state with one command applied, whose only voter is `voter`. The
-/// revision moves on by [`Recorded::revision_jump`], the index by [`RECOVERY_JUMP`], and all before counts as compacted. Blocks.
+/// Starts a new history on an empty disk from the recorded state plus one command, with `voter` as the only voter. The
+/// revision advances by [`RecordedState::revision_jump`] and the index by [`RECOVERY_JUMP`]; everything earlier counts
+/// as compacted. Blocks.
 ///
 /// # Errors
-/// [`RecoverError`]; the disk is of no use then.
+/// See [`RecoverError`]. The new disk is unusable after a failure.
 pub fn found_anew(
     media: &Media,
     recorded: Recorded,
@@ -191,7 +192,7 @@ pub fn found_anew(
     Ok(state)
 }
 
-/// A log that goes on after the snapshot.
+/// Initializes a log that continues after the snapshot.
 fn start_log(log: &Log, last: wire::LogId, vote: wire::Vote) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     log.purge_to(last.index, codec::encode(&last))?;
     log.set_vote(codec::encode(&vote))?;

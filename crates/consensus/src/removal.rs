@@ -1,8 +1,8 @@
-//! Hides the state of a node that the cluster has removed from the Raft group. Main type: [`Removal`].
+//! Hides the state of a node that the cluster has removed from the Raft group.
 //!
-//! The leader stops replicating to a node before that node can read of its removal, and the node may be off at the time.
-//! Its log then says forever that it is a voter. Other members tell it the truth, and it must look like any other node
-//! without a log until a leader has brought it up to date again.
+//! The leader stops replicating to a node before that node can learn of its removal, and the node may be down at the
+//! time. Its log then says forever that it is a voter. It learns of the removal from other members, and must then look
+//! like any other node without a log until a leader has brought it up to date again.
 
 use store::{Revision, State, View};
 
@@ -29,7 +29,7 @@ impl Node {
 }
 
 impl Inner {
-    /// Whether this node's state predates its removal.
+    /// Returns whether this node's state predates its removal.
     pub(crate) fn is_obsolete(&self) -> bool {
         // A node that never held the log has nothing to hide.
         (1..self.removal.borrow().revision.0).contains(&self.published.view().revision().0)
@@ -41,7 +41,7 @@ impl Inner {
         self.standings.may_vote() && !(is_removed && self.is_obsolete())
     }
 
-    /// The state that readers get: empty while it is obsolete.
+    /// Returns the state that readers get, which is empty while it is obsolete.
     pub(crate) fn visible_view(&self) -> View {
         if self.is_obsolete() { State::default().view() } else { self.published.view() }
     }

@@ -1,4 +1,4 @@
-//! Answers proposals and read indexes that other nodes forward to the leader. Main type: [`RpcService`].
+//! Serves the proposals and read index requests that other nodes forward to the leader.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use crate::{
     wire::{MoveRequest, ProposeResponse, Reply},
 };
 
-/// How long a caller may send nothing before its command is complete.
+/// How long a client may stall before its request is complete.
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
 /// Serves [`calls::PROPOSE`], [`calls::READ_INDEX`] and [`calls::MOVE`] of [`net::Protocol::Rpc`].
@@ -23,7 +23,7 @@ impl Serve for RpcService {
     fn serve(self: Arc<Self>, caller: Caller, method: Method, channel: Channel) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             if let Err(error) = self.answer(caller, method, channel).await {
-                debug!(%error, ?caller, ?method, "call ended");
+                debug!(%error, ?caller, ?method, "call failed");
             }
         })
     }
@@ -32,7 +32,7 @@ impl Serve for RpcService {
 impl RpcService {
     async fn resign(&self, request: &[u8]) -> Reply<u64> {
         let Ok(MoveRequest { to }) = codec::decode(request) else {
-            return Reply::Failed("request not understood".into());
+            return Reply::Failed("failed to decode the request".into());
         };
         match self.0.resign(to.map(NodeId)).await {
             Ok(leader) => Reply::Ok(leader.0),
@@ -52,7 +52,7 @@ impl RpcService {
         let answer = match method {
             calls::PROPOSE => match store::wire::decode_command(&request) {
                 Ok(_) => codec::encode(&ProposeResponse::from(self.0.propose_forwarded(request).await)),
-                // Decoded before it enters the log: there, every node would fail on it.
+                // Decode the command before it enters the log, where it would make every node fail.
                 Err(error) => codec::encode(&ProposeResponse::Refused(error.to_string())),
             },
             calls::READ_INDEX => codec::encode(&self.0.read_index_here().await),

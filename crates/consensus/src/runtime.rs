@@ -1,7 +1,7 @@
-//! The asynchronous runtime openraft runs on: tokio, with a generator of random numbers that a simulation can seed.
+//! openraft's async runtime: Tokio, with a random number generator that simulations can seed.
 //!
-//! openraft draws election timeouts from its runtime's thread-local generator. Seeding that one per thread makes
-//! a simulated cluster, which lives on one thread, a function of its seed. Nothing else differs from tokio.
+//! openraft draws election timeouts from its runtime's thread-local generator. A simulated cluster runs on one thread,
+//! so seeding that generator makes it deterministic.
 
 use std::{cell::RefCell, convert::Infallible, future::Future, time::Duration};
 
@@ -12,12 +12,12 @@ thread_local! {
     static SEEDED: RefCell<Option<StdRng>> = const { RefCell::new(None) };
 }
 
-/// From now on the random choices of every node on this thread follow from `seed`. For simulations.
+/// Makes the random choices of all nodes on this thread depend only on `seed`. For simulations.
 pub fn seed_thread(seed: u64) {
     SEEDED.set(Some(StdRng::seed_from_u64(seed)));
 }
 
-/// Draws from this thread's seeded generator, or from the operating system's where none was seeded.
+/// Draws from this thread's seeded generator, or from the default one if there is none.
 #[derive(Clone, Copy, Debug)]
 pub struct ThreadRng;
 
@@ -45,7 +45,7 @@ fn draw<T>(from: impl FnOnce(&mut dyn Rng) -> T) -> T {
     })
 }
 
-/// Tokio as openraft sees it, but for [`ThreadRng`].
+/// openraft's Tokio runtime, except that it uses [`ThreadRng`].
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
 
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn draws_the_same_numbers_from_the_same_seed() {
+    fn same_seed_draws_same_numbers() {
         let draws = |seed| {
             seed_thread(seed);
             (0..4).map(|_| ThreadRng.next_u64()).collect::<Vec<_>>()

@@ -1,4 +1,4 @@
-//! Which snapshots are being sent to whom, so that the log after them is kept. Main type: [`Sending`].
+//! Tracks outgoing snapshot transfers, so that the log after each snapshot is retained.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -6,10 +6,10 @@ use net_cluster::NodeId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// How long a follower's need counts after the end: until its next answer is known, or the next try has begun.
+/// How long the log is still retained after a transfer ends: until the follower's next response or the next attempt.
 const AFTERMATH: Duration = Duration::from_secs(15);
 
-/// One entry a follower.
+/// The latest transfer to each follower.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sending(Arc<Mutex<BTreeMap<NodeId, Need>>>);
 
@@ -17,22 +17,22 @@ pub(crate) struct Sending(Arc<Mutex<BTreeMap<NodeId, Need>>>);
 struct Need {
     /// The last entry in the snapshot.
     last: u64,
-    /// When sending ended, if it has.
+    /// When the transfer ended, if it has.
     ended: Option<Instant>,
 }
 
-/// Marks the end when dropped.
+/// Marks the end of a transfer when dropped.
 #[derive(Debug)]
 pub(crate) struct Sent(Sending, NodeId);
 
 impl Sending {
-    /// A snapshot up to this entry is on its way until the guard is dropped.
+    /// Registers the transfer of a snapshot that ends at index `last`, until the guard is dropped.
     pub(crate) fn begin(&self, to: NodeId, last: u64) -> Sent {
         self.0.lock().insert(to, Need { last, ended: None });
         Sent(self.clone(), to)
     }
 
-    /// The last entry in each snapshot that a follower goes on from.
+    /// Returns the last index of each snapshot that a follower will continue from.
     pub(crate) fn needed(&self) -> Vec<u64> {
         let mut needs = self.0.lock();
         needs.retain(|_, need| need.ended.is_none_or(|ended| ended.elapsed() < AFTERMATH));

@@ -1,7 +1,7 @@
-//! Answers the Raft calls of other nodes. Main type: [`RaftService`], the [`Serve`] of [`net::Protocol::Raft`].
+//! Serves other nodes' Raft calls on [`net::Protocol::Raft`].
 //!
-//! Besides the caller table of `net`, a caller must be part of this Raft group or hold a role that may be, and it
-//! may speak only for itself: a vote or an append under another node's name is refused.
+//! In addition to the caller table in `net`, a caller must be in this Raft group or have a role that can be. It may act
+//! only for itself: a vote or append in another node's name is rejected.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,10 +22,10 @@ use crate::{
     wire::{self, Reply},
 };
 
-/// How long a caller may take for the one frame of a unary call.
+/// Timeout for receiving the request of a unary call.
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long the sender of a snapshot may send nothing.
+/// How long the sender of a snapshot may stall.
 const PIECE_LIMIT: Duration = Duration::from_secs(10);
 
 /// Serves the Raft calls of other nodes.
@@ -34,26 +34,26 @@ pub struct RaftService {
     pub(crate) snapshots: Snapshots,
 }
 
-/// Why a call got no answer.
+/// The reason why a call was not served.
 #[derive(Debug, thiserror::Error)]
 enum ServeError {
-    #[error("caller is not part of this group")]
+    #[error("the caller is not in this Raft group")]
     Stranger,
     #[error("request made in the name of {0}")]
     Disguised(NodeId),
-    #[error("this node's disk may have forgotten what it promised: it does not vote")]
+    #[error("this node's disk may have been rolled back, so it does not vote")]
     Forgetful,
     #[error("method {0:?} is unknown")]
     Method(Method),
-    #[error("caller sent nothing in time")]
+    #[error("timed out waiting for the request")]
     Silent,
     #[error("channel failed")]
     Channel(#[from] ChannelError),
-    #[error("request not understood")]
+    #[error("failed to decode the request")]
     Decode(#[from] DecodeError),
-    #[error("request makes no sense: {0}")]
+    #[error("invalid request: {0}")]
     Invalid(String),
-    #[error("snapshot not stored")]
+    #[error("failed to store the snapshot")]
     Snapshot(#[from] std::io::Error),
 }
 
@@ -61,12 +61,12 @@ impl Serve for RaftService {
     fn serve(self: Arc<Self>, caller: Caller, method: Method, channel: Channel) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             if let Err(error) = self.answer(caller, method, channel).await {
-                debug!(%error, ?caller, ?method, "raft call ended");
+                debug!(%error, ?caller, ?method, "Raft call failed");
             }
         })
     }
 
-    /// The word is the term in which the caller leads.
+    /// Handles a heartbeat datagram, whose payload is the sender's term.
     fn pulse(&self, from: NodeId, term: u64) {
         let followed = wire::Vote::from(self.inner.raft.server_metrics().borrow_watched().vote);
         if followed == (wire::Vote { term, node: from.0, committed: true }) {
@@ -111,8 +111,8 @@ impl RaftService {
         }
     }
 
-    /// A standby that has no log yet knows no group, and a voter that was off for long knows an old one: so the
-    /// role in the replicated membership counts as well.
+    /// Checks that the caller may make Raft calls. The role in the replicated membership counts too, because a new
+    /// standby has no Raft membership yet and a voter that was down for long has an outdated one.
     fn admit(&self, caller: Caller) -> Result<NodeId, ServeError> {
         let known = |id: NodeId| {
             let metrics = self.inner.raft.server_metrics().borrow_watched().clone();
@@ -139,7 +139,7 @@ impl RaftService {
 
     async fn append(&self, caller: NodeId, channel: Channel) -> Result<(), ServeError> {
         let (mut receiver, mut sender) = channel.split();
-        // A leader's heartbeats come on a channel of their own, and are answered before what is on its way to the disk.
+        // A leader's heartbeats use their own channel, and get a response without waiting for pending disk writes.
         let first = loop {
             let Some(request) = next_append(caller, &mut receiver).await? else { return Ok(sender.finish().await?) };
             self.inner.contact.heard();
@@ -164,7 +164,8 @@ impl RaftService {
                 };
                 inner.contact.heard();
                 inner.need.note();
-                // The leader has these entries, and comes again; what is left is needed for votes.
+                // On an exhausted disk, drop the entries; the leader will resend them. The remaining space is needed
+                // for votes.
                 let taken = request.entries.is_empty() || !inner.log.is_exhausted();
                 taken.then_some((request, (None, receiver)))
             }

@@ -1,10 +1,11 @@
-//! Snapshots: written off the apply path, kept on disk, sent and received in pieces. Main type: [`Snapshots`].
+//! Writes, stores, sends and receives Raft snapshots, off the apply path.
 //!
-//! A snapshot's content is the store's chunks, each after its length (`u32`, little-endian). One is written at a
-//! time, so that an older state never takes the place of a newer one; what arrives meanwhile is sent again later.
+//! A snapshot consists of the store's chunks, each prefixed with its length (`u32`, little-endian). Only one is written
+//! at a time, so that an older state never replaces a newer one. A snapshot that arrives in the meantime is rejected
+//! and sent again later.
 //!
-//! The newest stays open: whoever reads it goes on when another takes its place. One that can be neither written nor read
-//! costs no more than a longer log, or a follower that waits: to openraft every failure here is the end of the node.
+//! The latest snapshot stays open, so a reader can continue after it is replaced. openraft treats every error here as
+//! fatal, so write and read failures are absorbed: they cause only a longer log or a waiting follower.
 
 use std::{
     io,
@@ -38,41 +39,41 @@ pub(crate) struct Snapshots {
     /// Holds the disk space for the next snapshot.
     log: Arc<wal::Log>,
     newest: Arc<Mutex<Option<Newest>>>,
-    /// Held by whoever writes one.
+    /// Held while a snapshot is written.
     writing: Arc<Semaphore>,
     /// Whether the disk really blocks.
     blocks: bool,
-    /// How long writing one takes.
+    /// Snapshot write latency.
     saves: Histogram,
-    /// Why the last one that failed could not be written.
+    /// The error of the last failed write.
     failed: watch::Sender<String>,
 }
 
-/// The newest snapshot on the disk.
+/// The latest snapshot on disk.
 #[derive(Clone)]
 struct Newest {
-    /// What it contains.
+    /// Its metadata.
     meta: SnapshotMeta,
-    /// At its start; cloned by whoever reads.
+    /// Positioned at the start, and cloned for each read.
     reader: SnapshotReader,
-    /// A reader found it damaged.
+    /// Set once a reader has found it corrupted.
     damaged: Arc<AtomicBool>,
 }
 
 /// One complete snapshot.
 pub(crate) enum SnapshotData {
-    /// On disk; read from its start.
+    /// On disk, and read from its start.
     Stored(Box<Stored>),
-    /// There is none.
+    /// No snapshot exists.
     Missing,
-    /// Received and found good, but not in force.
+    /// Received and verified, but not installed yet.
     Received(Box<Received>),
 }
 
 /// A snapshot on disk.
 pub(crate) struct Stored {
     reader: SnapshotReader,
-    /// Set where it cannot be read.
+    /// Set if a read fails.
     damaged: Arc<AtomicBool>,
 }
 
@@ -85,7 +86,7 @@ impl Stored {
     }
 }
 
-/// A snapshot from another node.
+/// A snapshot received from another node.
 pub(crate) struct Received {
     writer: SnapshotWriter,
     state: State,
@@ -93,7 +94,7 @@ pub(crate) struct Received {
 }
 
 impl SnapshotData {
-    /// Bytes that will be sent, or a little more.
+    /// Returns an upper bound of the bytes that will be sent.
     pub(crate) fn length(&self) -> u64 {
         match self {
             Self::Stored(stored) => stored.reader.file_bytes(),
@@ -101,12 +102,12 @@ impl SnapshotData {
         }
     }
 
-    /// The content, in pieces.
+    /// Streams the content in pieces.
     pub(crate) fn pieces(self) -> impl Stream<Item = io::Result<Bytes>> + Send + Unpin + 'static {
         stream::iter(match self {
             Self::Stored(mut stored) => boxed(std::iter::from_fn(move || stored.next_chunk().transpose())),
             Self::Missing => boxed(std::iter::once(Err(io::Error::other("there is no snapshot yet")))),
-            Self::Received(_) => boxed(std::iter::once(Err(io::Error::other("the snapshot is not in force yet")))),
+            Self::Received(_) => boxed(std::iter::once(Err(io::Error::other("the snapshot is not installed yet")))),
         })
     }
 }
@@ -115,7 +116,7 @@ fn boxed<T>(pieces: impl Iterator<Item = T> + Send + 'static) -> Box<dyn Iterato
     Box::new(pieces)
 }
 
-/// Turns content back into a state, piece by piece.
+/// Rebuilds a state from snapshot content, piece by piece.
 #[derive(Default)]
 pub(crate) struct Reassembly {
     rest: BytesMut,
@@ -127,7 +128,7 @@ impl Reassembly {
         self.rest.extend_from_slice(piece);
         while let Some(length) = self.rest.first_chunk::<4>().map(|length| u32::from_le_bytes(*length) as usize) {
             if length > CHUNK_LIMIT_BYTES {
-                return Err(io::Error::other(format!("a chunk of {length} bytes is over the limit")));
+                return Err(io::Error::other(format!("a chunk of {length} bytes exceeds the limit")));
             }
             if self.rest.len() < 4 + length {
                 break;
@@ -160,7 +161,7 @@ impl Incoming {
         self.reassembly.push(piece)
     }
 
-    /// All of it is on the disk then: putting it in force needs no more room.
+    /// Completes the transfer. Everything is then on disk, so installing it needs no more space.
     pub(crate) fn finish(mut self) -> io::Result<SnapshotData> {
         let state = self.reassembly.finish()?;
         self.writer.complete().map_err(io::Error::other)?;
@@ -169,39 +170,39 @@ impl Incoming {
 }
 
 impl Snapshots {
-    /// What the disk holds; its newest is checked to the last byte when openraft restores the state from it.
+    /// Opens the snapshots on disk. The latest one is fully verified when openraft restores the state from it.
     pub(crate) fn new(files: wal::Snapshots, log: Arc<wal::Log>, blocks: bool, saves: Histogram) -> io::Result<Self> {
         let newest = Arc::new(Mutex::new(newest(&files)?));
         let (files, writing, failed) = (Arc::new(Mutex::new(files)), Arc::new(Semaphore::new(1)), Default::default());
         Ok(Self { files, log, newest, writing, blocks, saves, failed })
     }
 
-    /// Changes whenever one could not be written, to the reason.
+    /// Subscribes to the errors of failed writes.
     pub(crate) fn failures(&self) -> watch::Receiver<String> {
         self.failed.subscribe()
     }
 
-    /// The last entry in the newest; 0 where there is none.
+    /// Returns the last index in the latest snapshot, or 0 if there is none.
     pub(crate) fn last(&self) -> u64 {
         self.newest.lock().as_ref().and_then(|newest| newest.meta.last_log_id).map_or(0, |id| id.index)
     }
 
-    /// Bytes of the newest.
+    /// Returns the size of the latest snapshot.
     pub(crate) fn bytes(&self) -> u64 {
         self.newest.lock().as_ref().map_or(0, |newest| newest.reader.file_bytes())
     }
 
-    /// Whether one is being written or received.
+    /// Returns whether a snapshot is being written or received.
     pub(crate) fn is_writing(&self) -> bool {
         self.writing.available_permits() == 0
     }
 
-    /// Whether the newest is of no use to others: another is to take its place.
+    /// Returns whether the latest snapshot is corrupted and must be replaced.
     pub(crate) fn is_damaged(&self) -> bool {
         self.newest.lock().as_ref().is_some_and(|newest| newest.damaged.load(Ordering::Relaxed))
     }
 
-    /// Begins to receive one. Fails while another is written; the sender comes again.
+    /// Starts receiving a snapshot. Fails while another is being written; the sender retries.
     pub(crate) fn receive(&self, header: &wire::SnapshotHeader) -> io::Result<Incoming> {
         let writing = self.writing.clone().try_acquire_owned();
         let writing = writing.map_err(|_| io::Error::other("another snapshot is being written"))?;
@@ -209,7 +210,7 @@ impl Snapshots {
         Ok(Incoming { writer, reassembly: Reassembly::default(), writing })
     }
 
-    /// Puts one in force and returns its state.
+    /// Installs a snapshot and returns its state.
     pub(crate) async fn install(&self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<State> {
         let ours = self.newest.lock().as_ref().is_some_and(|newest| newest.meta == *meta);
         let header = wire::SnapshotHeader {
@@ -222,7 +223,8 @@ impl Snapshots {
             snapshot => snapshot,
         };
         self.blocking(move |this| {
-            // Held until it is known as the newest: the end of another would remove its file meanwhile.
+            // Hold the permit until this snapshot is registered as the latest. Otherwise another write could delete its
+            // file.
             let (state, _writing) = restore(snapshot)?;
             this.look()?;
             Ok(state)
@@ -230,14 +232,14 @@ impl Snapshots {
         .await
     }
 
-    /// Opens the newest, after one was written.
+    /// Reopens the latest snapshot after a write.
     fn look(&self) -> io::Result<()> {
         let found = newest(&self.files.lock())?;
         *self.newest.lock() = found;
         Ok(())
     }
 
-    /// Takes one over from another disk.
+    /// Copies a snapshot from another disk.
     fn copy(&self, header: &wire::SnapshotHeader, mut stored: Stored) -> io::Result<SnapshotData> {
         let mut incoming = self.receive(header)?;
         while let Some(piece) = stored.next_chunk()? {
@@ -246,7 +248,8 @@ impl Snapshots {
         incoming.finish()
     }
 
-    /// The newest. Asked for again and again while a follower that needs it is away, so it costs nothing.
+    /// Returns the latest snapshot. It must be cheap, because openraft calls it repeatedly while a follower that needs
+    /// it is down.
     pub(crate) fn current(&self) -> Option<Snapshot> {
         let Newest { meta, reader, damaged } = self.newest.lock().clone()?;
         Some(Snapshot { meta, snapshot: SnapshotData::Stored(Box::new(Stored { reader, damaged })) })
@@ -256,7 +259,7 @@ impl Snapshots {
         let _writing = self.writing.acquire().await.map_err(io::Error::other)?;
         let newer = |newest: &Newest| newest.meta.last_log_id >= new.last_log_id;
         if self.newest.lock().as_ref().is_some_and(newer) && !self.is_damaged() {
-            return Ok(()); // one that was received meanwhile contains more
+            return Ok(()); // A newer snapshot was received in the meantime.
         }
         let header = codec::encode(&convert::meta_to_wire(new));
         self.blocking(move |this| {
@@ -270,7 +273,7 @@ impl Snapshots {
         .await
     }
 
-    /// Runs what blocks on a thread for it, or in place where nothing really blocks.
+    /// Runs `work` on a blocking thread, or inline if the disk does not block.
     pub(crate) async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
@@ -290,7 +293,7 @@ fn newest(files: &wal::Snapshots) -> io::Result<Option<Newest>> {
     Ok(Some(Newest { meta, reader, damaged: Arc::default() }))
 }
 
-/// The state, and the right to write that came with a snapshot from elsewhere.
+/// Returns the snapshot's state, and the write permit if it was received from another node.
 fn restore(snapshot: SnapshotData) -> io::Result<(State, Option<OwnedSemaphorePermit>)> {
     match snapshot {
         SnapshotData::Received(received) => {
@@ -309,7 +312,7 @@ fn restore(snapshot: SnapshotData) -> io::Result<(State, Option<OwnedSemaphorePe
     }
 }
 
-/// Writes a state as a snapshot's content, and finishes it.
+/// Writes a state as a snapshot's content and finishes the snapshot.
 pub(crate) fn write_chunks(mut writer: SnapshotWriter, state: &store::Snapshot) -> io::Result<()> {
     for chunk in state.chunks() {
         let chunk = chunk.map_err(io::Error::other)?;
@@ -331,10 +334,10 @@ pub(crate) struct Builder {
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = SnapshotData;
 
-    /// Where it cannot be written, the one before stays the newest, and the log as long as it is.
+    /// If the write fails, the previous snapshot stays the latest and the log is not purged.
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         if let Err(error) = self.snapshots.write(&self.meta, self.state.clone()).await {
-            warn!(%error, "no snapshot written: the log grows until there is room for one");
+            warn!(%error, "failed to write a snapshot; the Raft log will grow until there is space for one");
             self.snapshots.failed.send_replace(error.to_string());
         }
         let none = || Snapshot { meta: SnapshotMeta::default(), snapshot: SnapshotData::Missing };

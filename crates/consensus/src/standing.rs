@@ -1,14 +1,16 @@
-//! How far each node's disk has come, as the others remember it. Main type: [`Standings`].
+//! Detects rolled-back disks by comparing each node's durable log position with what the other nodes remember.
 //!
-//! A disk that was put back to an older state (a virtual machine's snapshot, a copy of the folder) has forgotten votes that
-//! made leaders and entries that a quorum counted on, and cannot know it. So every node that holds the log tells the voters
-//! where it stands, they write it down, and a voter that starts asks them first: until then it votes for nobody. One that was
-//! further once stays silent in elections until the leader has made it a learner; it is promoted again like any other. It writes down
-//! how its disk was found before it takes anything, so that a restart on the way does not make it look whole. All may restart
-//! at once, since what was heard is on disks. Raft has no such step: its disks forget nothing (§5.1, "persistent state").
+//! A disk that was rolled back, for example to a VM snapshot or a copy of the directory, has lost votes and entries
+//! that a quorum relied on, and cannot know it. Raft assumes that this never happens (§5.1, "persistent state"). So
+//! every node that holds the log reports its position to the voters, which persist it. A starting voter queries them,
+//! and does not vote until they confirm its position.
 //!
-//! Leaves out what was promised in the last seconds before the state was put back ([`keep`]'s periods). A lone voter that was put
-//! back leads no more: whether its state counts or that of who followed it, a person decides (`mesh recover`).
+//! A node found to be behind stays out of elections until the leader has made it a learner. It is then promoted like
+//! any other. It records its position at startup before accepting anything, so that a restart while catching up does
+//! not make it look intact. All nodes may restart at once, because the positions are on disk.
+//!
+//! Promises made in the last few seconds before the rollback point may go unnoticed (see the reporting periods). A
+//! rolled-back sole voter does not lead again; the operator chooses which state survives with `mesh recover`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,66 +29,68 @@ use crate::{
 
 pub(crate) mod keep;
 
-/// What a node knows beside its log and snapshots. What it heard of the others' disks is one small value, replaced whole or not at all.
+/// Storage for the other nodes' log positions, outside the log and snapshots. It holds one small value that is replaced
+/// atomically.
 pub trait Notes: Send + Sync {
-    /// What was written last, if anything was.
+    /// Returns the stored value, if any.
     ///
     /// # Errors
-    /// The system's.
+    /// Fails on an I/O error.
     fn read(&self) -> io::Result<Option<Vec<u8>>>;
 
-    /// Replaces it, durably.
+    /// Durably replaces the stored value.
     ///
     /// # Errors
-    /// The system's.
+    /// Fails on an I/O error.
     fn write(&self, bytes: &[u8]) -> io::Result<()>;
 
-    /// Who else held the log when it was last heard: a log that was put back may not know of them.
+    /// Returns the last known nodes that hold the log. A rolled-back log may not list them.
     fn holders(&self) -> BTreeSet<NodeId> {
         BTreeSet::new()
     }
 }
 
-/// Whether a node's disk still has what it promised to keep.
+/// Whether a node's disk still holds everything that it acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Memory {
-    /// The others have not been asked yet.
+    /// The other nodes have not confirmed it yet.
     #[default]
     Unproven,
-    /// Nobody knows of more.
+    /// No node remembers a later position.
     Whole,
-    /// Somebody knows of more: the state on it is an older one.
+    /// Another node remembers this later position, so the disk was rolled back.
     Rewound(Standing),
 }
 
-/// What was heard of one node.
+/// What one peer has reported.
 #[derive(Clone, Copy, Debug, Default)]
 struct Heard {
     furthest: Standing,
     rewound: bool,
 }
 
-/// What is written down: how this node's disk was found, while that is in doubt, and how far the others' have come.
+/// The stored value: this node's position at startup while it is unconfirmed, and the other nodes' positions.
 type Record = (Option<Standing>, Vec<(u64, Standing)>);
 
-/// What this node knows of all disks, its own included.
+/// The known log positions of all nodes, including this one.
 pub(crate) struct Standings {
     own: Mutex<Memory>,
-    /// How the own disk was found, until the node may vote: what it takes later says nothing of what it promised before.
+    /// This node's position at startup, until it may vote. Entries that it accepts later say nothing about what it
+    /// acknowledged before.
     found: Mutex<Option<Standing>>,
     others: Mutex<BTreeMap<NodeId, Heard>>,
     notes: Option<Arc<dyn Notes>>,
 }
 
 impl Standings {
-    /// Goes on with what was written down; without it, others' disks count as new.
+    /// Loads the stored positions. Without them, the other nodes' disks count as new.
     pub(crate) fn new(notes: Option<Arc<dyn Notes>>) -> Self {
         let read = || match notes.as_ref().map_or(Ok(None), |notes| notes.read())? {
             Some(bytes) => codec::decode(&bytes).map_err(io::Error::other),
             None => Ok(Record::default()),
         };
         let (found, known): Record = read().unwrap_or_else(|error| {
-            warn!(%error, "what was known of other nodes' disks cannot be read");
+            warn!(%error, "failed to read the other nodes' log positions");
             Record::default()
         });
         let heard = |(id, furthest)| (NodeId(id), Heard { furthest, rewound: false });
@@ -94,18 +98,18 @@ impl Standings {
         Self { own: Mutex::default(), found: Mutex::new(found), others, notes }
     }
 
-    /// Writes down how the disk is on which this node starts; returns what is to be judged by the others, which is older where the node
-    /// has started before without coming so far as to vote.
+    /// Records this node's position at startup, and returns the position to verify. That is an earlier one if a
+    /// previous start ended before the node could vote.
     pub(crate) fn doubt(&self, disk: Standing) -> Standing {
         let found = self.found.lock().map_or(disk, |found| found.min(disk));
         *self.found.lock() = Some(found);
         if let Err(error) = self.notes.as_ref().map_or(Ok(()), |notes| notes.write(&self.record())) {
-            warn!(%error, "how this node's disk was found is not written down");
+            warn!(%error, "failed to save this node's log position at startup");
         }
         found
     }
 
-    /// This node's own.
+    /// Returns the state of this node's disk.
     pub(crate) fn own(&self) -> Memory {
         *self.own.lock()
     }
@@ -117,45 +121,45 @@ impl Standings {
         }
     }
 
-    /// What the disk holds from now on is what this node has promised.
+    /// Clears the position at startup, so that the disk's current contents count from now on.
     fn vouch(&self) {
         *self.found.lock() = None;
     }
 
-    /// Who else may hold the log, as far as is known beside it.
+    /// Returns the other nodes that may hold the log, as recorded outside it.
     pub(crate) fn holders(&self) -> BTreeSet<NodeId> {
         self.notes.as_ref().map_or_else(BTreeSet::new, |notes| notes.holders())
     }
 
-    /// Whether this node's vote can be relied on.
+    /// Returns whether this node may vote.
     pub(crate) fn may_vote(&self) -> bool {
         self.own() == Memory::Whole
     }
 
-    /// Whether another said that it has forgotten what it promised.
+    /// Returns whether a peer has reported that its disk was rolled back.
     pub(crate) fn is_rewound(&self, id: NodeId) -> bool {
         self.others.lock().get(&id).is_some_and(|heard| heard.rewound)
     }
 
-    /// Takes note of where another stands; answers how far it had come before.
+    /// Records a peer's position, and returns the furthest one known before.
     pub(crate) fn hear(&self, from: NodeId, now: StandingRequest) -> Standing {
         let mut others = self.others.lock();
         let heard = others.entry(from).or_default();
         let before = heard.furthest;
         heard.furthest = before.max(now.standing);
-        // One that has just started does not know it yet.
+        // A node that has just started does not know yet whether it was rolled back.
         if now.standing.index > 0 {
             heard.rewound = now.rewound;
         }
         before
     }
 
-    /// Forgets all but these: others never return under their ids.
+    /// Drops all nodes except `members`. Removed nodes never return under the same ID.
     fn retain(&self, members: &BTreeSet<NodeId>) {
         self.others.lock().retain(|id, _| members.contains(id));
     }
 
-    /// What is to be written down.
+    /// Encodes the value to store.
     fn record(&self) -> Vec<u8> {
         let known = self.others.lock().iter().map(|(id, heard)| (id.0, heard.furthest)).collect();
         let record: Record = (*self.found.lock(), known);
@@ -164,24 +168,25 @@ impl Standings {
 }
 
 impl Standing {
-    /// The later of each.
+    /// Returns the field-wise maximum.
     fn max(self, other: Self) -> Self {
         Self { term: self.term.max(other.term), index: self.index.max(other.index) }
     }
 
-    /// The earlier of each.
+    /// Returns the field-wise minimum.
     fn min(self, other: Self) -> Self {
         Self { term: self.term.min(other.term), index: self.index.min(other.index) }
     }
 
-    /// Whether a disk that stands here lacks something that one which had come there held.
+    /// Returns whether this position is behind `other` in term or index.
     fn lacks(self, other: Self) -> bool {
         self.term < other.term || self.index < other.index
     }
 }
 
-/// Judges a disk by what the others know of it. `None` while too few were heard to elect a leader with this node: nobody misses its
-/// vote; nor is it known who votes in the first moments of a node that has a log.
+/// Verifies a disk's position against the peers' responses. Returns `None` while the responders and this node form no
+/// quorum, in which case its vote is not missed. Also returns `None` just after startup, before the voters are read
+/// from the log.
 fn judge(
     own: NodeId,
     disk: Standing,
@@ -198,8 +203,8 @@ fn judge(
     enough.then_some(Memory::Whole)
 }
 
-/// Decides about a node that is recorded as holding the log but has none, because it was damaged or deleted. Its own
-/// empty log names no voters, so a majority of the `others` that hold the log must confirm that it promised nothing.
+/// Verifies a node that is recorded as holding the log but has none, because it was damaged or deleted. Its empty log
+/// names no voters, so a majority of the `others` that hold the log must confirm that it acknowledged nothing.
 fn judge_lost_log(others: &BTreeSet<NodeId>, answers: &BTreeMap<NodeId, Standing>) -> Option<Memory> {
     let known = answers.values().fold(Standing::default(), |furthest, known| furthest.max(*known));
     if known != Standing::default() {

@@ -1,4 +1,4 @@
-//! What a person may ask of a running cluster: another leader, a snapshot now. Main type: [`Node`].
+//! Operator actions on a running cluster: transferring leadership and taking a snapshot.
 
 use std::time::Duration;
 
@@ -12,14 +12,15 @@ use crate::{
     wire::MoveRequest,
 };
 
-/// How long the leader may take to say what came of it: a transfer, and room.
+/// Timeout for the leader's response: one leadership transfer, with a margin.
 const MOVE_LIMIT: Duration = Duration::from_secs(5);
 
 impl Node {
-    /// Hands leadership to this voter, or to the one that is furthest; asked on any voter. Returns who leads then.
+    /// Transfers leadership to `to`, or to the most up-to-date voter. Can be called on any voter. Returns the new
+    /// leader.
     ///
     /// # Errors
-    /// [`MembershipError`].
+    /// See [`MembershipError`].
     pub async fn move_leader(&self, to: Option<NodeId>) -> Result<NodeId, MembershipError> {
         let leader = self.inner.leadership.borrow().leader.ok_or(MembershipError::NotLeader(None))?;
         if leader == self.id() {
@@ -31,16 +32,16 @@ impl Node {
             Ok(id) => Ok(NodeId(id)),
             Err(CallError::Remote(why)) => Err(MembershipError::Refused(why)),
             Err(CallError::NoAnswer) => {
-                Err(MembershipError::Refused("the leader runs an older release: ask it after its upgrade".into()))
+                Err(MembershipError::Refused("the leader runs an older release: try again after upgrading it".into()))
             }
             Err(error) => Err(MembershipError::Unknown(error.to_string())),
         }
     }
 
-    /// Writes all that this node has applied as a snapshot, so that the log before it may go. Returns its last entry.
+    /// Takes a snapshot of everything applied, so that the log before it can be purged. Returns its last index.
     ///
     /// # Errors
-    /// Where it cannot be written, or the agreement ends meanwhile.
+    /// Fails if the snapshot cannot be written or Raft stops.
     pub async fn snapshot_now(&self) -> Result<u64, MembershipError> {
         let raft = &self.inner.raft;
         let ended = |why: &dyn std::fmt::Display| MembershipError::Unknown(why.to_string());
@@ -50,14 +51,14 @@ impl Node {
         let applied = raft.wait(None).metrics(|metrics| metrics.last_applied >= wanted, "snapshot").await;
         applied.map_err(|error| ended(&error))?;
         let (mut progress, mut failures) = (raft.watch_snapshot_progress(), self.snapshots.failures());
-        // One that was being written when it was asked for may be older: then another follows.
+        // A snapshot that was already being written may be older. In that case, trigger another.
         while progress.get() < wanted {
             raft.trigger().snapshot().await.map_err(|fatal| ended(&fatal))?;
             tokio::select! {
                 changed = progress.changed() => changed.map_err(|error| ended(&error))?,
-                // To openraft it never fails: it would wait for ever.
+                // Failures are hidden from openraft, so without this the loop would wait forever.
                 Ok(()) = failures.changed() => {
-                    return Err(MembershipError::Refused(format!("no snapshot written: {}", *failures.borrow())));
+                    return Err(MembershipError::Refused(format!("failed to write a snapshot: {}", *failures.borrow())));
                 }
             }
         }
@@ -72,22 +73,22 @@ impl Inner {
         peers::unwrap_reply(&peers::exchange(&mut channel, &request).await?)
     }
 
-    /// Hands leadership over, on the leader.
+    /// Transfers leadership. Runs on the leader.
     pub(crate) async fn resign(&self, to: Option<NodeId>) -> Result<NodeId, MembershipError> {
         let status = self.status();
         let refused = |why: String| Err(MembershipError::Refused(why));
         if status.leader != Some(self.id) {
             return Err(MembershipError::NotLeader(status.leader));
         }
-        let Some(heir) = to.or_else(|| self.heir()) else { return refused("no other node votes".into()) };
+        let Some(heir) = to.or_else(|| self.heir()) else { return refused("there is no other voter".into()) };
         if heir == self.id {
             return Ok(heir);
         }
         let follower = status.followers.iter().find(|follower| follower.id == heir);
         match follower.filter(|_| status.voters.contains(&heir)) {
-            None => return refused("it does not vote".into()),
+            None => return refused("it is not a voter".into()),
             Some(follower) if follower.rewound => {
-                return refused("its disk was put back to an older state, so it does not vote yet".into());
+                return refused("its disk was rolled back to an older state, so it does not vote yet".into());
             }
             Some(follower) if !follower.caught_up => {
                 return refused(format!("it is {} entries behind", follower.lag));

@@ -1,4 +1,4 @@
-//! [`store::Storage`] for a [`Node`]: the replicated store as the API pipeline sees it.
+//! Implements [`store::Storage`] for a [`Node`].
 
 use std::time::Duration;
 
@@ -40,7 +40,8 @@ impl Storage for Node {
 
     fn behind(&self) -> Option<Duration> {
         let age = self.inner.contact.age(&self.inner.raft);
-        // A leader shows itself several times per lease; one that does not may be gone. It is answered only as often as it calls.
+        // A leader sends several heartbeats per lease, so a longer gap means that it may be gone. The leader itself
+        // gets replies only as often as it sends RPCs.
         let between_calls = if self.inner.raft.is_leader() { crate::pulse::CALL_PERIOD } else { Duration::ZERO };
         let round_trips = self.inner.timers.worst_round_trip() * 2;
         (age > self.inner.config.lease() * 2 + between_calls + round_trips).then_some(age)

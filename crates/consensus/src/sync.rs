@@ -1,7 +1,7 @@
-//! Tells when changes of the log are durable. Main type: [`Syncer`].
+//! Syncs the log and reports when changes are durable.
 //!
-//! A thread in production (syncs block), a task in virtual time in simulations. Either way changes that come while
-//! one sync runs share the next.
+//! It is a thread in production, because syncs block, and a task in virtual time in simulations. In both cases, changes
+//! that arrive during a sync share the next one.
 
 use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 
@@ -12,22 +12,22 @@ use tokio::{
 };
 use wal::{Committer, Log, Position, SyncError};
 
-/// Who syncs the log.
+/// How the log is synced.
 #[derive(Clone, Default)]
 pub enum Syncing {
-    /// A thread of its own, as syncs block.
+    /// On a dedicated thread, because syncs block.
     #[default]
     Thread,
-    /// A task, in virtual time.
+    /// On a task, in virtual time.
     Simulated(Simulated),
 }
 
 /// How a simulated disk is synced.
 #[derive(Clone)]
 pub struct Simulated {
-    /// How long the next sync takes.
+    /// Returns the duration of the next sync.
     pub delay: Arc<dyn Fn() -> Duration + Send + Sync>,
-    /// A promise that is broken, to see that the simulation finds out.
+    /// A deliberate bug, to check that the simulation detects it.
     pub bug: Option<SeededBug>,
 }
 
@@ -40,10 +40,10 @@ pub enum SeededBug {
     ForgetVotes,
 }
 
-/// Told once.
+/// Called once with the result.
 type Callback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// Syncs the log whenever somebody waits for it.
+/// Syncs the log whenever a caller waits for durability.
 pub(crate) enum Syncer {
     Thread(Committer),
     Task(Task),
@@ -57,7 +57,7 @@ pub(crate) struct Task {
 
 #[derive(Default)]
 struct Waiting {
-    /// Bounded by what the log lets wait.
+    /// Bounded by the log's limit on unsynced data.
     callbacks: Mutex<VecDeque<(Position, Callback)>>,
     more: Notify,
 }
@@ -75,7 +75,7 @@ impl Syncer {
         }
     }
 
-    /// Calls back once the position is durable or never will be.
+    /// Calls `callback` once `position` is durable or the sync has failed.
     pub(crate) fn when_durable(&self, position: Position, callback: Callback) {
         match self {
             Self::Thread(committer) => {
@@ -89,7 +89,7 @@ impl Syncer {
         }
     }
 
-    /// Returns once a vote is durable.
+    /// Waits until a vote is durable.
     pub(crate) async fn vote_durable(&self, position: Position) -> io::Result<()> {
         if matches!(self, Self::Task(task) if task.bug == Some(SeededBug::ForgetVotes)) {
             return Ok(());
@@ -121,7 +121,7 @@ async fn run(log: Arc<Log>, waiting: Arc<Waiting>, how: Simulated) {
         tokio::time::sleep((how.delay)()).await;
         let result = match log.sync() {
             Ok(_) => Ok(()),
-            Err(SyncError::Full) => continue, // as a thread would: again, until there is room
+            Err(SyncError::Full) => continue, // Retry until there is space, as the thread does.
             Err(error) => Err(error),
         };
         let durable = log.durable();

@@ -1,4 +1,4 @@
-//! Raft timeouts that follow the measured round-trip and disk sync times. Main type: [`Timers`].
+//! Raft timeouts that follow the measured round-trip and disk sync times.
 //!
 //! The configured timeouts suit a LAN with fast disks, and are lower bounds. Each timeout grows by the round trips and
 //! syncs that the awaited step needs. See ADR 094.
@@ -42,14 +42,14 @@ impl Samples {
         self.updated = Some(Instant::now());
     }
 
-    /// Zero without samples.
+    /// Returns the median, or zero without samples.
     fn median(&self) -> Duration {
         let mut sorted: Vec<Duration> = self.values.iter().copied().collect();
         sorted.sort_unstable();
         sorted.get(sorted.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }
 
-    /// The median, or the latest sample if it is recent and longer.
+    /// Returns the median, or the latest sample if it is recent and longer.
     fn pessimistic(&self) -> Duration {
         let latest = self.values.back().filter(|_| self.updated.is_some_and(|at| at.elapsed() < LATEST_TTL));
         self.median().max(latest.copied().unwrap_or_default())
@@ -69,7 +69,7 @@ impl Timers {
         Self { config: config.clone(), round_trips: Mutex::default(), syncs: Mutex::default() }
     }
 
-    /// Records the duration of a call that the peer answers without touching its disk.
+    /// Records the duration of a call that the peer serves without touching its disk.
     pub(crate) fn record_round_trip(&self, peer: NodeId, took: Duration) {
         self.round_trips.lock().entry(peer).or_default().add(took);
     }
@@ -84,13 +84,13 @@ impl Timers {
         self.round_trips.lock().retain(|id, _| peers.contains(id));
     }
 
-    /// The typical round trip to the most distant of these peers.
+    /// Returns the typical round trip to the most distant of these peers.
     pub(crate) fn round_trip(&self, peers: &[NodeId]) -> Duration {
         let round_trips = self.round_trips.lock();
         peers.iter().filter_map(|id| round_trips.get(id)).map(Samples::median).max().unwrap_or_default()
     }
 
-    /// A high estimate of the round trip to any peer. It reacts at once when a queue builds up on a link.
+    /// Returns a high estimate of the round trip to any peer. It reacts immediately when a queue builds up on a link.
     pub(crate) fn worst_round_trip(&self) -> Duration {
         self.round_trips.lock().values().map(Samples::pessimistic).max().unwrap_or_default()
     }
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lease_follows_lasting_changes_and_ignores_outliers() {
+    fn lease_follows_lasting_changes_and_ignores_outliers() {
         let cases: [(&[u64], u128); 5] = [
             (&[], 300),
             (&[1, 1, 1, 900, 900], 302),
@@ -165,14 +165,14 @@ mod tests {
     }
 
     #[test]
-    fn elections_leave_time_for_two_syncs_and_back_off_to_a_limit() {
+    fn election_timeout_allows_two_syncs_and_backs_off_to_limit() {
         let timeout = |timers: &Timers, failed| timers.election_timeout(&[PEER], 0.0, failed).as_millis();
         assert_eq!([0, 1, 2, 3, 1000].map(|failed| timeout(&timers(&[], &[]), failed)), [150, 300, 600, 1200, 4150]);
         assert_eq!(timeout(&timers(&[300], &[1000]), 0), 2450);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_slow_sync_counts_only_for_a_while() {
+    async fn single_slow_sync_expires() {
         let timers = timers(&[], &[1, 1, 1000]);
         assert_eq!(timers.slack().as_millis(), 2000);
         tokio::time::advance(LATEST_TTL).await;

@@ -1,15 +1,15 @@
-//! How long the disk and the state machine take, for whoever reads metrics. Main type: [`Timings`].
+//! Latency histograms of the disk and the state machine.
 
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
-/// Histograms in seconds, with the buckets that etcd has. Clones share their counts.
+/// Histograms in seconds, with etcd's buckets. Clones share their counts.
 #[derive(Clone, Debug)]
 pub struct Timings {
-    /// One sync of a file of the log.
+    /// One sync of a log file.
     pub log_sync: Histogram,
-    /// From an entry's append until it is durable on this node, waiting for earlier syncs included.
+    /// From appending an entry until it is durable on this node, including the wait for earlier syncs.
     pub log_commit: Histogram,
-    /// Applying the entries that were committed together.
+    /// Applying one batch of committed entries.
     pub apply: Histogram,
     /// Writing one snapshot.
     pub snapshot: Histogram,

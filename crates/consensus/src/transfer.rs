@@ -1,6 +1,6 @@
-//! Timeouts that measure lack of progress instead of total time. Main types: [`Transfers`], [`Meter`].
+//! Timeouts that measure lack of progress instead of total time.
 //!
-//! One large entry takes many seconds on a thin link. Giving up and sending it again only adds to the backlog, so
+//! One large entry takes many seconds on a slow link. Giving up and sending it again only adds to the backlog, so
 //! requests keep waiting while bytes move or entries are applied.
 
 use std::{
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_frame_arrives_and_a_stalled_one_times_out() {
+    async fn slow_frame_arrives_and_stalled_frame_times_out() {
         assert_eq!(receive_trickle(10).await, Some(10));
         assert_eq!(receive_trickle(9).await, None);
     }

@@ -1,7 +1,7 @@
-//! What openraft is instantiated with. Main type: [`TypeConfig`].
+//! The type configuration for openraft.
 //!
-//! Standard Raft terms (one leader per term, Raft §5.1): `leader_id_std`. Nodes carry no address here: who is where
-//! is a record of the store and a matter of `net`.
+//! It uses standard Raft terms with one leader per term (`leader_id_std`, Raft §5.1). Nodes carry no address here:
+//! addresses are in the store's member records and are resolved by `net`.
 
 use std::fmt;
 
@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::runtime::Runtime;
 
-/// An encoded [`store::Command`], versioned by `store::wire`; encoded once by its proposer, decoded by each `apply`.
+/// An encoded [`store::Command`], versioned by `store::wire`. The proposer encodes it once, and each node decodes it to
+/// apply it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal(pub Bytes);
 
@@ -27,12 +28,12 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// What applying an entry yields; `None` for entries that carry no command.
+/// The result of applying an entry, or `None` for an entry without a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied(pub Option<store::Outcome>);
 
 openraft::declare_raft_types!(
-    /// The types of this project's Raft.
+    /// Mesh's openraft types.
     pub TypeConfig:
         D = Proposal,
         R = Applied,

@@ -1,4 +1,4 @@
-//! Replies to vote and pre-vote requests, and keeps candidates from getting in each other's way. Main type: [`Ballots`].
+//! Handles vote and pre-vote requests, and keeps candidates from colliding.
 //!
 //! openraft's leader lease has a fixed length, and openraft does not see heartbeat datagrams. So the lease is checked
 //! here, and openraft is told to skip its own check. The lease only protects a leader from disruption: reads never rely
@@ -31,8 +31,8 @@ pub(crate) struct Ballots {
     granted: Mutex<Option<Grant>>,
 }
 
-/// The first pre-vote that this node granted for a term. Later ones are not recorded, so that a node that can ask but
-/// never win holds the others back only once.
+/// The first pre-vote that this node granted for a term. Later ones are not recorded, so that a node that can campaign
+/// but never win delays the others only once.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Grant {
     pub(crate) term: u64,
@@ -87,7 +87,8 @@ impl Inner {
         self.pulses.heard().max(self.transfers.last_received())
     }
 
-    /// This node's vote, and when it was cast or the leader was last heard. Nothing before this node's start counts.
+    /// Returns this node's vote, and the time of the vote or of the last contact with the leader. Times before this
+    /// node's start are ignored.
     pub(crate) async fn vote_and_last_contact(&self) -> Result<(Vote, Option<Instant>), Fatal<TypeConfig>> {
         let (vote, at) = self.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified())).await?;
         let called = at.and_then(|at| Instant::now().checked_sub(at.elapsed())).filter(|at| *at > self.started);
@@ -155,7 +156,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn of_two_crossing_pre_votes_the_larger_id_yields_once_per_term() {
+    async fn larger_id_yields_to_crossing_pre_vote_once_per_term() {
         let (ballots, first_round) = (Ballots::default(), Instant::now());
         ballots.grant(7, NodeId(2));
         assert_eq!([1, 3].map(|own| ballots.must_yield(NodeId(own), first_round)), [false, true]);
@@ -168,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_is_pending_until_its_last_request_ends() {
+    fn voter_is_pending_until_last_request_ends() {
         let ballots = Ballots::default();
         let [first, second] = [(); 2].map(|()| ballots.request_vote(NodeId(2)));
         drop(first);

@@ -1,21 +1,22 @@
-//! What this crate writes to disks and peers. **Fixed early**: every version stays readable, see the samples below.
+//! The on-disk and network formats of this crate. Every version must stay readable, which the stored samples in the
+//! tests verify.
 //!
-//! Types of our own, not openraft's, whose layout is not promised. `convert.rs` translates. Places of
-//! enum variants never change their meaning; new ones go to the end.
+//! These are separate from openraft's types, whose layout is not stable; `convert.rs` translates between them. Never
+//! reorder enum variants, and add new ones at the end.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Place of an entry: term of its leader and index.
+/// Identifies a log entry by term and index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogId {
     /// The term in which it was proposed.
     pub term: u64,
-    /// Its place in the log.
+    /// Its index in the log.
     pub index: u64,
 }
 
-/// For whom a node has voted.
+/// A node's vote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vote {
     /// The term.
@@ -26,74 +27,75 @@ pub struct Vote {
     pub committed: bool,
 }
 
-/// Who votes (one set, or two while it changes) and who else receives the log.
+/// The Raft membership: one voter set, or two during a change, and the learners.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
-    /// A majority of each must agree.
+    /// The voter sets. A quorum needs a majority of each.
     pub voters: Vec<Vec<u64>>,
-    /// All who receive the log, voters included.
+    /// All nodes that receive the log, including voters.
     pub nodes: Vec<u64>,
 }
 
-/// One entry of the log, on disk and between nodes alike.
+/// A log entry, in the same format on disk and on the network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Where.
+    /// The entry's term and index.
     pub id: LogId,
-    /// What.
+    /// The entry's content.
     pub payload: Payload,
 }
 
-/// What an entry carries.
+/// The content of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Payload {
-    /// Nothing: a leader's first entry.
+    /// A leader's empty first entry.
     Blank,
     /// An encoded [`store::Command`].
     Command(Bytes),
-    /// New voters.
+    /// A membership change.
     Membership(Membership),
 }
 
-/// What a snapshot contains.
+/// Metadata of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotMeta {
-    /// The last entry in it.
+    /// The last included entry.
     pub last: Option<LogId>,
-    /// Where the membership in it was decided.
+    /// The entry that set the membership.
     pub membership_at: Option<LogId>,
-    /// The membership in it.
+    /// The membership as of the last entry.
     pub membership: Option<Membership>,
 }
 
-/// [`net::calls::APPEND`].
+/// The request of [`net::calls::APPEND`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppendRequest {
-    /// The leader.
+    /// The leader's vote.
     pub vote: Vote,
-    /// The entry before the first.
+    /// The entry that precedes `entries`.
     pub previous: Option<LogId>,
-    /// Up to here the quorum has it.
+    /// The leader's commit position.
     pub committed: Option<LogId>,
-    /// What follows; none in a heartbeat.
+    /// The new entries. Empty in a heartbeat.
     pub entries: Vec<Entry>,
 }
 
-/// Answer to an [`AppendRequest`].
+/// The response to an [`AppendRequest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppendResponse {
-    /// On disk up to here.
+    /// The log is durable up to this entry.
     Stored(Option<LogId>),
-    /// This entry is another here.
+    /// The follower's log does not match at this entry.
     Conflict(LogId),
-    /// I know of a newer leader.
+    /// The follower knows a higher vote.
     HigherVote(Vote),
-    /// As [`Self::Stored`]; and the leader's signs of life arrive. Only who sends them gets this answer.
+    /// Like [`Self::Stored`], and confirms that the leader's heartbeat datagrams arrive. Sent only to leaders that send
+    /// them.
     Pulsed(Option<LogId>),
 }
 
 impl AppendResponse {
-    /// The same, from one to whom the leader's signs of life come.
+    /// Adds the confirmation that heartbeat datagrams arrive.
     pub(crate) fn pulsed(self) -> Self {
         match self {
             Self::Stored(to) => Self::Pulsed(to),
@@ -102,107 +104,107 @@ impl AppendResponse {
     }
 }
 
-/// [`net::calls::VOTE`] and [`net::calls::PRE_VOTE`].
+/// The request of [`net::calls::VOTE`] and [`net::calls::PRE_VOTE`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoteRequest {
-    /// The candidate.
+    /// The candidate's vote.
     pub vote: Vote,
-    /// Its last entry.
+    /// The candidate's last entry.
     pub last: Option<LogId>,
-    /// The leader asked for it: its lease is no obstacle.
+    /// Whether this is a leadership transfer, which overrides the leader lease.
     pub transfer: bool,
 }
 
-/// Answer to a [`VoteRequest`].
+/// The response to a [`VoteRequest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoteResponse {
-    /// For whom this node has voted.
+    /// The responder's current vote.
     pub vote: Vote,
-    /// Whether it is for the candidate.
+    /// Whether the vote was granted.
     pub granted: bool,
-    /// The last entry here.
+    /// The responder's last entry.
     pub last: Option<LogId>,
 }
 
-/// First frame of [`net::calls::SNAPSHOT`]; the pieces follow.
+/// The first frame of [`net::calls::SNAPSHOT`]. The content follows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotHeader {
-    /// The leader.
+    /// The leader's vote.
     pub vote: Vote,
-    /// What is sent.
+    /// The snapshot's metadata.
     pub meta: SnapshotMeta,
-    /// Bytes in all pieces together.
+    /// Total size of the content in bytes.
     pub length: u64,
 }
 
-/// [`net::calls::TRANSFER`].
+/// The request of [`net::calls::TRANSFER`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferRequest {
-    /// The leader that resigns.
+    /// The vote of the outgoing leader.
     pub from: Vote,
-    /// Its heir.
+    /// The successor.
     pub to: u64,
-    /// The last entry the heir must have.
+    /// The last entry that the successor must have.
     pub last: Option<LogId>,
 }
 
-/// How far a node's disk has come: what it promised never to forget.
+/// A node's durable log position, which its disk must never fall behind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standing {
-    /// The newest term that it has voted in.
+    /// The highest term in which it has voted.
     pub term: u64,
-    /// The last entry that it holds and a quorum has.
+    /// Index of the last committed entry that it holds.
     pub index: u64,
 }
 
-/// [`net::calls::STANDING`]; the answer is the [`Standing`] known before.
+/// The request of [`net::calls::STANDING`]. The response is the previously known [`DurablePosition`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StandingRequest {
-    /// The caller's.
+    /// The caller's position.
     pub standing: Standing,
-    /// It had come further once, and must not vote.
+    /// Whether the caller's disk was rolled back, so that it must not vote.
     pub rewound: bool,
 }
 
-/// Answer to [`net::calls::PROPOSE`], whose request is an encoded [`store::Command`].
+/// The response to [`net::calls::PROPOSE`], whose request is an encoded [`store::Command`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProposeResponse {
     /// Applied at this index, with this outcome, encoded by `store::wire`.
     Applied(u64, Bytes),
-    /// Surely not applied: ask this node, if any is known.
+    /// Not applied. Retry with this leader, if one is known.
     NotLeader(Option<u64>),
-    /// It may be applied yet.
+    /// The command may still be applied.
     Unknown(String),
-    /// Surely not applied, for this reason.
+    /// Not applied, for this reason.
     Refused(String),
-    /// Surely not applied: the leader's disk has no room.
+    /// Not applied, because the leader's disk is full.
     Full(String),
 }
 
-/// Answer to [`net::calls::READ_INDEX`], whose request is empty.
+/// The response to [`net::calls::READ_INDEX`], whose request is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReadIndexResponse {
-    /// A quorum has confirmed the leader: read after this index.
+    /// A quorum has confirmed the leader. Read once this index is applied.
     Index(u64),
-    /// Ask this node, if any is known.
+    /// Retry with this leader, if one is known.
     NotLeader(Option<u64>),
-    /// No quorum has answered.
+    /// No quorum responded.
     NoQuorum,
 }
 
-/// [`net::calls::MOVE`]; the answer is who leads then.
+/// The request of [`net::calls::MOVE`]. The response is the new leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveRequest {
-    /// Who is to lead; the voter that is furthest, where none is named.
+    /// The new leader, or `None` for the most up-to-date voter.
     pub to: Option<u64>,
 }
 
-/// Answer where the node itself has ended, so that nothing can be said.
+/// Wraps a response that can fail, for example because the node has stopped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply<T> {
-    /// An answer.
+    /// The response.
     Ok(T),
-    /// Why there is none.
+    /// The error message.
     Failed(String),
 }
 

@@ -1,4 +1,4 @@
-//! Ids that follow from what they name, so that making the same thing twice makes it once.
+//! Deterministic sandbox and container IDs, which make creation idempotent.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ macro_rules! id {
         pub struct $name(String);
 
         impl $name {
-            /// Its text.
+            /// Returns the ID as a string.
             #[must_use]
             pub fn as_str(&self) -> &str {
                 &self.0
@@ -41,17 +41,17 @@ macro_rules! id {
 }
 
 id! {
-    /// A sandbox: 64 hexadecimal digits.
+    /// A sandbox ID: 64 hexadecimal digits.
     SandboxId
 }
 
 id! {
-    /// A container: 64 hexadecimal digits.
+    /// A container ID: 64 hexadecimal digits.
     ContainerId
 }
 
 impl SandboxId {
-    /// The sandbox of a pod's attempt.
+    /// Returns the ID of a pod's sandbox attempt.
     #[must_use]
     pub fn of(pod_uid: &str, attempt: u32) -> Self {
         Self(hash(&["sandbox", pod_uid, &attempt.to_string()]))
@@ -59,7 +59,7 @@ impl SandboxId {
 }
 
 impl ContainerId {
-    /// An attempt of a container in a sandbox.
+    /// Returns the ID of a container attempt in a sandbox.
     #[must_use]
     pub fn of(sandbox: &SandboxId, name: &str, attempt: u32) -> Self {
         Self(hash(&["container", sandbox.as_str(), name, &attempt.to_string()]))
@@ -69,14 +69,14 @@ impl ContainerId {
 fn hash(parts: &[&str]) -> String {
     let mut hasher = Sha256::new();
     for part in parts {
-        // Lengths keep parts apart.
+        // Length prefixes keep the part boundaries unambiguous.
         hasher.update((part.len() as u64).to_be_bytes());
         hasher.update(part.as_bytes());
     }
     hex(&hasher.finalize())
 }
 
-/// Bytes in hexadecimal.
+/// Encodes bytes as hexadecimal.
 #[must_use]
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_follow_from_what_they_name() {
+    fn ids_are_deterministic() {
         let sandbox = SandboxId::of("uid", 0);
         assert_eq!(sandbox, SandboxId::of("uid", 0));
         assert_ne!(sandbox, SandboxId::of("uid", 1));

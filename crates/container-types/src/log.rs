@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use crate::PodRef;
 
-/// Where the output of one attempt of a container goes: `<root>/<namespace>_<name>_<uid>/<container>/<attempt>.log`.
+/// Returns the log path of a container attempt: `<root>/<namespace>_<name>_<uid>/<container>/<attempt>.log`.
 #[must_use]
 pub fn log_path(root: &Path, pod: &PodRef, container: &str, attempt: u32) -> PathBuf {
     let folder = format!("{}_{}_{}", pod.namespace, pod.name, pod.uid);

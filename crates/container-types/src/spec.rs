@@ -1,4 +1,4 @@
-//! What a caller wants: sandboxes, containers, commands in them. Plain data; the defaults are a pod's defaults.
+//! Specifications of sandboxes, containers and exec commands. These are plain data, and their defaults match a pod's.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ContainerId, SandboxId};
 
-/// Which pod something belongs to. Kept with it, so that a restarted caller finds its pods by listing.
+/// Identifies a pod. It is stored with each record, so that a restarted caller can find its pods by listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PodRef {
     /// `metadata.uid`.
@@ -17,105 +17,106 @@ pub struct PodRef {
     pub name: String,
 }
 
-/// Which namespaces a pod has of its own; the others are the host's.
+/// A pod's namespaces. It shares all others with the host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Namespaces {
-    /// The pod's network namespace, made by others, as under `/run/netns`. `None`: the host's, and its host name.
+    /// The pod's network namespace, created elsewhere, for example under `/run/netns`. `None` uses the host's network
+    /// and hostname.
     pub network: Option<PathBuf>,
     /// Share the host's IPC namespace and `/dev/shm`.
     pub host_ipc: bool,
-    /// Share the host's process namespace.
+    /// Share the host's PID namespace.
     pub host_pid: bool,
-    /// One process namespace for all containers; else each has its own.
+    /// Share one PID namespace between all containers, instead of one each.
     #[serde(default)]
     pub shared_pid: bool,
-    /// Users of its own, to whom its network namespace belongs, too. `None`: the host's.
+    /// The pod's user namespace, which also owns its network namespace. `None` uses the host's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub users: Option<Users>,
 }
 
-/// Ids of the host that are a pod's own.
+/// A pod's user namespace and its range of host IDs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Users {
-    /// Where their namespace is mounted, and is made if it is not; a file, whose folder is there.
+    /// The file at which the namespace is pinned. It is created on demand, and its directory must exist.
     pub path: PathBuf,
-    /// Who is root there.
+    /// The host ID of the namespace's root user.
     pub first: u32,
-    /// How many there are.
+    /// The number of IDs.
     pub count: u32,
 }
 
-/// The ground a pod's containers stand on: namespaces, host name, `/dev/shm`.
+/// The specification of a pod sandbox: its namespaces, hostname and `/dev/shm`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SandboxSpec {
-    /// Whose it is.
+    /// The pod that owns the sandbox.
     pub pod: PodRef,
-    /// How many there were before, for this pod.
+    /// The number of earlier sandboxes of this pod.
     pub attempt: u32,
-    /// The host name within; unused with the host's network.
+    /// The hostname. Unused with host networking.
     pub hostname: String,
-    /// Namespaces of its own.
+    /// The pod's namespaces.
     pub namespaces: Namespaces,
-    /// Kernel settings of those namespaces, such as `net.core.somaxconn`; a slash is a dot within a part.
+    /// Namespaced sysctls such as `net.core.somaxconn`. A slash stands for a dot inside a component.
     pub sysctls: BTreeMap<String, String>,
-    /// Which program runs its containers, as RuntimeClasses name it; empty: the usual one.
+    /// The RuntimeClass handler. Empty means the default.
     pub handler: String,
-    /// The cgroup that holds the containers' cgroups, absolute, below the root of every hierarchy.
+    /// The parent of the containers' cgroups, as an absolute path within each hierarchy.
     pub cgroup_parent: PathBuf,
-    /// Bounds of all containers together: kernels and machines of a pod's own are made as large.
+    /// Limits for the whole pod, which also size a sandbox kernel or VM.
     pub resources: Resources,
-    /// The pod's annotations, of which such a machine is told some.
+    /// The pod's annotations, some of which are passed to the shim.
     pub annotations: BTreeMap<String, String>,
-    /// Further facts the caller wants back when listing. Keys and values together stay under 4 KiB.
+    /// Labels that are returned in listings. Keys and values together must stay under 4 KiB.
     pub labels: BTreeMap<String, String>,
 }
 
-/// One attempt of one container.
+/// The specification of one container attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ContainerSpec {
-    /// Where it runs.
+    /// The sandbox to run in.
     pub sandbox: SandboxId,
     /// The container's name in the pod.
     pub name: String,
-    /// How many there were before, of this name in this pod.
+    /// The number of earlier attempts of this container.
     pub attempt: u32,
     /// An image that is present.
     pub image: String,
-    /// Replaces the image's entrypoint, and its command.
+    /// Replaces the image's entrypoint and command.
     pub command: Vec<String>,
     /// Replaces the image's command.
     pub args: Vec<String>,
-    /// Added to the image's environment; a later one of the same name wins.
+    /// Added to the image's environment. A later variable overrides an earlier one.
     pub env: Environment,
     /// Replaces the image's working directory.
     pub working_dir: Option<PathBuf>,
-    /// What of the host is seen inside.
+    /// Bind mounts from the host.
     pub mounts: Vec<Mount>,
-    /// Devices of the host that it has.
+    /// Host devices to expose.
     pub devices: Vec<HostDevice>,
-    /// Programs of the host that ready it.
+    /// OCI hooks.
     pub hooks: Vec<Hook>,
-    /// What it may use.
+    /// Resource limits.
     pub resources: Resources,
-    /// Who it is and what it may do.
+    /// The identity and privileges.
     pub security: Security,
-    /// It is in the process namespace of this container, which runs.
+    /// A running container whose PID namespace this one joins.
     pub beside: Option<ContainerId>,
-    /// It gets a terminal.
+    /// Allocate a terminal.
     pub tty: bool,
-    /// It reads what those write who are attached to it.
+    /// Keep stdin open for attached clients.
     pub stdin: bool,
-    /// Its input ends when the first of them ends it.
+    /// Close stdin when the first client closes its input.
     pub stdin_once: bool,
-    /// The file its output goes to; see [`crate::log::log_path`]. `None`: nowhere.
+    /// The log file; see [`crate::log::log_path`]. `None` discards the output.
     pub log_path: Option<PathBuf>,
-    /// Bytes at which that is put aside, and how many such files are kept; `None`: the usual ones.
+    /// The rotation size in bytes and the number of files to keep. `None` uses the defaults.
     pub log_limits: Option<(u64, usize)>,
-    /// Further facts the caller wants back when listing. Keys and values together stay under 4 KiB.
+    /// Labels that are returned in listings. Keys and values together must stay under 4 KiB.
     pub labels: BTreeMap<String, String>,
 }
 
-/// Names and values; `Debug` shows the names only, for values may be secret.
+/// Environment variables. `Debug` prints only the names, because values may be secret.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Environment(pub Vec<(String, String)>);
 
@@ -125,55 +126,55 @@ impl std::fmt::Debug for Environment {
     }
 }
 
-/// A folder or file of the host, seen in a container.
+/// A bind mount of a host directory or file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mount {
-    /// On the host; absolute.
+    /// The absolute path on the host.
     pub source: PathBuf,
-    /// In the container; absolute.
+    /// The absolute path in the container.
     pub target: PathBuf,
-    /// No writes through it.
+    /// Mount read-only.
     pub read_only: bool,
-    /// No programs in it.
+    /// Mount `noexec`.
     pub no_exec: bool,
-    /// Its files have the owners that users of the pod's own are to see; else they are given them.
+    /// Whether ownership is already mapped for the pod's user namespace. Otherwise an idmapped mount is created.
     pub owned: bool,
-    /// Further options of mount(8). A pod with users of its own cannot take away what its host has forbidden.
+    /// Additional mount(8) options. A pod with a user namespace cannot lift restrictions that the host has set.
     pub options: Vec<&'static str>,
-    /// What happens to mounts made later below it.
+    /// The mount propagation mode.
     pub propagation: Propagation,
 }
 
-/// A device of the host, or a folder of them, in a container.
+/// A host device, or a directory of devices, exposed in a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostDevice {
-    /// On the host.
+    /// The path on the host.
     pub source: PathBuf,
-    /// In the container.
+    /// The path in the container.
     pub target: PathBuf,
-    /// Whether it may be read, written and made there: `r`, `w`, `m`. Empty: all of it.
+    /// The permissions: `r` (read), `w` (write) and `m` (mknod). Empty means all.
     pub access: String,
 }
 
-/// A program of the host that the low-level runtime runs for a container.
+/// An OCI hook: a host binary that the OCI runtime runs for a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hook {
-    /// When, as the runtime specification calls it: `createContainer`, say.
+    /// The stage as named in the OCI runtime spec, such as `createContainer`.
     pub stage: String,
-    /// Where it is.
+    /// The binary's path.
     pub path: PathBuf,
-    /// Its arguments, its own name first.
+    /// The arguments, starting with the binary's name.
     pub args: Vec<String>,
-    /// Its variables, `NAME=value`.
+    /// The environment, as `NAME=value`.
     pub env: Vec<String>,
-    /// Seconds that it may take.
+    /// The timeout in seconds.
     pub timeout: Option<i64>,
 }
 
 /// `mountPropagation`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Propagation {
-    /// `None`: neither side sees the other's.
+    /// `None`: mounts do not propagate in either direction.
     #[default]
     Private,
     /// `HostToContainer`.
@@ -182,102 +183,102 @@ pub enum Propagation {
     Both,
 }
 
-/// Bounds of a container; `None` is no bound.
+/// Cgroup settings. `None` means unlimited.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Resources {
-    /// Share of a busy CPU, in 1,024ths; 2 to 262,144.
+    /// The relative CPU weight, from 2 to 262,144. One CPU is 1,024.
     pub cpu_shares: Option<u64>,
-    /// CPU time per period, in microseconds; 1,000 at least.
+    /// CPU time per period in microseconds, at least 1,000.
     pub cpu_quota: Option<i64>,
     /// The period, in microseconds.
     pub cpu_period: Option<u64>,
-    /// Memory, in bytes.
+    /// The memory limit in bytes.
     pub memory_bytes_max: Option<i64>,
-    /// Processes and threads.
+    /// The limit on processes and threads.
     pub pids_max: Option<i64>,
-    /// Bytes of huge pages, by the size of a page; those of other sizes are none. `None`: as many as there are.
+    /// Huge page limits in bytes, by page size. Unlisted sizes get none. `None` means unlimited.
     pub huge_pages: Option<BTreeMap<u64, u64>>,
-    /// Which is killed first when the host is out of memory, -1,000 to 1,000. Raised to what this host permits.
+    /// The OOM score adjustment, from -1,000 to 1,000. It is raised to the minimum that the host permits.
     pub oom_score_adj: Option<i32>,
 }
 
 /// `securityContext`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Security {
-    /// Instead of the image's user.
+    /// Overrides the image's user.
     pub user: Option<User>,
-    /// Further groups.
+    /// Supplemental groups.
     pub groups: Vec<u32>,
-    /// Added to the default set, without `CAP_`; `ALL` for all that this host has.
+    /// Capabilities to add to the default set, without `CAP_`. `ALL` adds all that the host has.
     pub add_capabilities: Vec<String>,
-    /// Taken from it.
+    /// Capabilities to drop.
     pub drop_capabilities: Vec<String>,
-    /// Nearly as the host's root.
+    /// Run with nearly all privileges of the host's root user.
     pub privileged: bool,
-    /// All of `/proc` is there, and can be written as far as the kernel lets it (`procMount: Unmasked`).
+    /// Leave `/proc` unmasked and writable as far as the kernel allows (`procMount: Unmasked`).
     pub whole_proc: bool,
-    /// The root filesystem cannot be written.
+    /// Mount the root filesystem read-only.
     pub read_only_root: bool,
-    /// Set-user-id programs have no effect (`allowPrivilegeEscalation: false`).
+    /// Prevent setuid binaries from gaining privileges (`allowPrivilegeEscalation: false`).
     pub no_new_privileges: bool,
-    /// Bounds of processes, lowered to what this host permits.
+    /// Process rlimits. They are lowered to what the host permits.
     pub rlimits: Vec<Rlimit>,
-    /// Only [`Self::groups`], not those that the image's `/etc/group` names (`supplementalGroupsPolicy: Strict`).
+    /// Use only [`Self::groups`], without those from the image's `/etc/group` (`supplementalGroupsPolicy: Strict`).
     pub strict_groups: bool,
-    /// Which system calls it may make.
+    /// The seccomp profile.
     pub seccomp: Seccomp,
-    /// The AppArmor profile that confines it; it is loaded.
+    /// The AppArmor profile, which must already be loaded.
     pub app_armor: Option<String>,
 }
 
 /// `seccompProfile`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Seccomp {
-    /// All that the kernel grants.
+    /// No syscall filtering.
     #[default]
     Unconfined,
-    /// What ordinary programs need.
+    /// The default profile, which allows what ordinary programs need.
     RuntimeDefault,
     /// As this file says; relative to the node's folder of profiles.
     ///
     /// The kubelet reads the file and replaces this variant with [`Self::Profile`] before it creates the container.
     Localhost(PathBuf),
-    /// As a file of the host says.
+    /// A custom profile from a file on the host.
     Profile {
-        /// What errors call it.
+        /// The name used in errors.
         name: String,
-        /// JSON, as in the runtime specification's `linux.seccomp`.
+        /// The JSON, in the format of `linux.seccomp` in the OCI runtime spec.
         text: Box<[u8]>,
     },
 }
 
-/// Who a process runs as.
+/// The identity of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct User {
-    /// User.
+    /// The user ID.
     pub uid: u32,
-    /// Group; `None`: the one the image's `/etc/passwd` names, else 0.
+    /// The group ID. `None` uses the user's group from the image's `/etc/passwd`, or 0.
     pub gid: Option<u32>,
 }
 
-/// A bound of a process, see `getrlimit(2)`.
+/// A process resource limit. See `getrlimit(2)`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rlimit {
-    /// As `RLIMIT_NOFILE`.
+    /// The name, such as `RLIMIT_NOFILE`.
     pub name: String,
-    /// What it starts with.
+    /// The soft limit.
     pub soft: u64,
-    /// How far it may raise it.
+    /// The hard limit.
     pub hard: u64,
 }
 
-/// A command to run in a container that runs.
+/// A command to execute in a running container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExecSpec {
-    /// Program and arguments.
+    /// The executable and its arguments.
     pub command: Vec<String>,
-    /// It gets a terminal; then there is no separate standard error.
+    /// Allocate a terminal, which merges stderr into stdout.
     pub tty: bool,
-    /// The caller writes its standard input.
+    /// Whether the caller writes to stdin.
     pub stdin: bool,
 }

@@ -1,4 +1,4 @@
-//! What a caller sees: images, sandboxes, containers and their states. Plain data.
+//! The observed state of images, sandboxes and containers, as plain data.
 
 use std::collections::BTreeMap;
 
@@ -6,128 +6,129 @@ use jiff::Timestamp;
 
 use crate::{ContainerId, PodRef, SandboxId};
 
-/// Who runs the containers; shown in a node's status.
+/// The runtime's name and version, as shown in the Node status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
-    /// As `containerd`.
+    /// The name, such as `containerd`.
     pub name: String,
-    /// As `1.6.20`.
+    /// The version, such as `1.6.20`.
     pub version: String,
 }
 
-/// An image that containers can be made from.
+/// A local image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Image {
-    /// Its full reference, as `docker.io/library/busybox:latest`.
+    /// The full reference, such as `docker.io/library/busybox:latest`.
     pub reference: String,
-    /// Digest of its manifest, as `sha256:...`.
+    /// The manifest digest, as `sha256:...`.
     pub digest: String,
-    /// Bytes of its layers as they are stored.
+    /// The stored size of its layers, in bytes.
     pub size: u64,
-    /// What it says about running it.
+    /// The execution parameters.
     pub config: ImageConfig,
 }
 
-/// The part of an image's configuration that running it needs.
+/// The execution parameters of an image's configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImageConfig {
-    /// Program, and its first arguments.
+    /// The executable and its leading arguments.
     pub entrypoint: Vec<String>,
-    /// Further arguments.
+    /// The default arguments.
     pub command: Vec<String>,
     /// Environment, as `NAME=value`.
     pub env: Vec<String>,
-    /// Where it starts.
+    /// The working directory.
     pub working_dir: String,
-    /// As `user`, `user:group`, names or numbers; empty is root.
+    /// `user` or `user:group`, by name or ID. Empty means root.
     pub user: String,
-    /// Instead of SIGTERM, as `SIGQUIT`.
+    /// The signal to use instead of SIGTERM, such as `SIGQUIT`.
     pub stop_signal: Option<String>,
 }
 
-/// A sandbox as it is.
+/// The state of a pod sandbox.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sandbox {
-    /// Its id.
+    /// The sandbox ID.
     pub id: SandboxId,
-    /// Whose it is.
+    /// The pod that owns it.
     pub pod: PodRef,
-    /// How many there were before.
+    /// The number of earlier sandboxes.
     pub attempt: u32,
-    /// Its namespaces are there. They are not after a stop or a reboot.
+    /// Whether its namespaces exist. False after a stop or a reboot.
     pub ready: bool,
-    /// When it was made.
+    /// When it was created.
     pub created_at: Timestamp,
-    /// As given.
+    /// The labels given at creation.
     pub labels: BTreeMap<String, String>,
 }
 
-/// A container as it is.
+/// A container and its state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Container {
-    /// Its id.
+    /// The container ID.
     pub id: ContainerId,
-    /// Where it runs.
+    /// The ID of its sandbox.
     pub sandbox: SandboxId,
-    /// Whose it is.
+    /// The pod that owns it.
     pub pod: PodRef,
-    /// Its name in the pod.
+    /// The container's name in the pod spec.
     pub name: String,
-    /// How many there were before.
+    /// The number of earlier attempts.
     pub attempt: u32,
-    /// Full reference of its image.
+    /// The full image reference.
     pub image: String,
-    /// Digest of its image's manifest.
+    /// The image's manifest digest.
     pub image_digest: String,
-    /// When it was made.
+    /// When it was created.
     pub created_at: Timestamp,
-    /// What it does.
+    /// The current state.
     pub state: ContainerState,
-    /// As given.
+    /// The caller's labels.
     pub labels: BTreeMap<String, String>,
 }
 
-/// What a container does.
+/// The state of a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ContainerState {
-    /// Made, not started.
+    /// Created but not started.
     Created,
-    /// It runs.
+    /// The container is running.
     Running {
-        /// Since when.
+        /// When it started.
         started_at: Timestamp,
-        /// Its first process, as the host counts.
+        /// The host PID of its init process.
         pid: u32,
     },
-    /// It ran.
+    /// The container has exited.
     Exited(Exit),
 }
 
-/// How a container ended.
+/// How a container exited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exit {
-    /// 0 to 255; 128 and the signal's number if one ended it. `None`: nobody saw it, as after a reboot.
+    /// The exit code from 0 to 255, or 128 plus the signal number. `None` if the exit was not observed, as after a
+    /// reboot.
     pub code: Option<i32>,
-    /// The kernel killed a process of it for memory.
+    /// Whether the OOM killer killed one of its processes.
     pub oom_killed: bool,
     /// When it started.
     pub started_at: Timestamp,
-    /// When it ended; when that was noticed, if nobody saw it.
+    /// When it exited, or when an unobserved exit was noticed.
     pub finished_at: Timestamp,
-    /// Why it could not start, if that is so.
+    /// The error, if it failed to start.
     pub message: Option<String>,
 }
 
-/// What a runtime can do.
+/// The features that a runtime supports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Features {
-    /// Why pods cannot have users of their own, if that is so.
+    /// The reason, if user namespaces are not supported.
     pub no_users: Option<String>,
 }
 
-/// Something happened to a container: list it. News may be lost, repeated and late.
+/// A hint that a container changed and should be relisted. Events can be lost, duplicated or late.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContainerEvent {
-    /// Which.
+    /// The container's ID.
     pub container: ContainerId,
 }

@@ -1,22 +1,22 @@
 //! CPU and memory usage of a cgroup.
 
-/// What all that runs in a control group, and below it, has used.
+/// The usage of a cgroup and its descendants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupUsage {
     /// CPU time, in nanoseconds.
     pub cpu_nanos: u64,
-    /// Times that it was given its share of the CPU, where that is bounded,
+    /// Number of elapsed CFS enforcement periods, if a CPU limit is set.
     pub periods: u64,
-    /// in how many of them that was not enough,
+    /// Number of periods in which the cgroup was throttled.
     pub throttled: u64,
-    /// and how long it waited therefore, in nanoseconds.
+    /// Total time throttled, in nanoseconds.
     pub throttled_nanos: u64,
-    /// Bytes of memory that it has.
+    /// Memory usage, in bytes.
     pub memory: i64,
-    /// Of these, what the kernel could not simply drop.
+    /// The part of `memory` that the kernel cannot easily reclaim.
     pub working_set: i64,
-    /// Of these, what is no file's.
+    /// The part of `memory` that is not file-backed (RSS).
     pub resident: i64,
-    /// Times that memory was not there at once, and of these when a disk had to be asked.
+    /// Page faults as (total, major).
     pub page_faults: (u64, u64),
 }

@@ -1,5 +1,5 @@
-//! Keeps an APIService for each group and version that definitions add, so that clients see who answers for it. Spec:
-//! <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/apiserver-aggregation/>.
+//! Maintains an APIService for each group and version that a CRD adds, so that clients can see which server handles it.
+//! Spec: <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/apiserver-aggregation/>.
 
 use api::{
     kinds::{
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::{Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
 
-/// The row.
+/// The APIService registration controller.
 pub const CONTROLLER: Controller = Controller {
     name: "api-registration",
     account: "api-registration-controller",
@@ -26,7 +26,7 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// What the label says of those that come and go with definitions.
+/// The value of the `automanaged` label on APIServices that are created and deleted with their CRDs.
 const FOLLOWS: &str = "true";
 
 fn versions(change: &dyn Change, keys: &mut Vec<Key>) {
@@ -61,7 +61,7 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     Plan { actions, wake_at: None }
 }
 
-/// What it says, if a definition has this version served.
+/// Returns the APIService spec if a CRD serves this version.
 fn wanted(view: &dyn View, name: &str) -> Option<Value> {
     let (version, group) = name.split_once('.')?;
     let is_served = |one: &Value| text(one, "/name") == version && is_true(one, "/served");
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn an_api_service_comes_and_goes_with_its_version() {
+    fn api_service_follows_crd_version() {
         let key = Key::new("", NAME);
         let with = |served| World::default().with(&DEFINITION, "", "tabs.example.com", definition(served));
         let woken = World::keys(

@@ -1,8 +1,9 @@
-//! VolumeAttachment: has drivers attach the volumes of pods to their nodes, and detach them once nobody mounts them.
+//! Creates VolumeAttachments for the volumes of scheduled pods, and deletes them once the volume is unmounted.
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/volume-attachment-v1/>.
 //!
-//! A volume is never taken from a node that is about to mount it: first the node's `volumesAttached` says no longer that it may, then it is
-//! seen that its `volumesInUse` does not name the volume. A kubelet does the same the other way round. One that is silent has six minutes.
+//! A volume is never detached from a node that is about to mount it. The controller first removes the volume from the
+//! node's `volumesAttached`, then checks that `volumesInUse` does not list it. The kubelet does the same in the
+//! opposite order. A node that is not ready has six minutes to unmount.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +32,7 @@ use crate::{
     workload::{News, is_bound, sooner},
 };
 
-/// The row.
+/// The attach/detach controller.
 pub const CONTROLLER: Controller = Controller {
     name: COMPONENT,
     account: "attachdetach-controller",
@@ -45,20 +46,20 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// Its name, in events too.
+/// The controller's name, also used as the Event source.
 const COMPONENT: &str = "attachdetach-controller";
 
-/// Namespace of the keys that are about what a node is told; those of volumes have none.
+/// The namespace of keys that update a node's `volumesAttached`. Volume keys have no namespace.
 const OF_NODE: &str = "node";
 
-/// How long a node that is not ready may take to unmount; upstream's number.
+/// How long a node that is not ready may take to unmount. Same as upstream.
 const PATIENCE: SignedDuration = SignedDuration::from_mins(6);
 
-/// Annotation of an attachment: since when its node, which is not ready, has been asked for it.
+/// Attachment annotation: when the controller started waiting for the not-ready node to unmount.
 const SINCE: &str = "mesh.dev/detach-since";
 
-/// A pod that gets a node, ends or goes concerns its volumes, and what its node is told of them: one that is silent does not say itself
-/// that it is done with them.
+/// When a pod is bound, terminates or is deleted, enqueues its volumes and its node. An unreachable node does not
+/// report unmounts itself.
 fn of_pod(change: &dyn Change, keys: &mut Vec<Key>) {
     let (old, new) = (change.before(), change.after());
     let uses = |pod: &Object| is_bound(pod) && !is_terminal(pod);
@@ -83,7 +84,7 @@ fn of_attachment(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.push(Key::new(OF_NODE, text(&attachment, "/spec/nodeName")));
 }
 
-/// A node concerns what is attached to it, when it mounts something else or is ready no longer.
+/// Enqueues a node and its attached volumes when its volume status, taints or readiness change.
 fn of_node(change: &dyn Change, keys: &mut Vec<Key>) {
     let said = |node: Option<Object>| {
         node.map(|node| {
@@ -100,7 +101,7 @@ fn of_node(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.extend(attached.iter().map(|one| Key::new("", text(one, VOLUME))));
 }
 
-/// Where an attachment names its volume.
+/// JSON pointer to an attachment's volume name.
 const VOLUME: &str = "/spec/source/persistentVolumeName";
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
@@ -111,7 +112,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     }
 }
 
-/// What is to be attached of a volume, and what no longer.
+/// Plans the attach and detach operations for one volume.
 fn decide(view: &dyn View, name: &str, now: Timestamp) -> Plan {
     let volume = view.get(&PERSISTENT_VOLUME, "", name);
     let users = volume.as_ref().map(|volume| users(view, volume)).unwrap_or_default();
@@ -143,7 +144,7 @@ fn decide(view: &dyn View, name: &str, now: Timestamp) -> Plan {
     plan
 }
 
-/// The pods that want a volume attached, by their nodes.
+/// Returns the pods that need the volume attached, grouped by node.
 fn users(view: &dyn View, volume: &Value) -> BTreeMap<String, Vec<Object>> {
     let mut users: BTreeMap<String, Vec<Object>> = BTreeMap::new();
     let driver = text(volume, "/spec/csi/driver");
@@ -166,13 +167,13 @@ fn users(view: &dyn View, volume: &Value) -> BTreeMap<String, Vec<Object>> {
     users
 }
 
-/// Whether one node at a time may have it.
+/// Returns whether the volume can be attached to only one node at a time.
 fn is_exclusive(volume: &Value) -> bool {
     let modes = items(volume, "/spec/accessModes");
     !modes.is_empty() && modes.iter().all(|mode| mode.as_str().is_some_and(|mode| mode.starts_with("ReadWriteOnce")))
 }
 
-/// As upstream names it: drivers' tools and kubelets look for this name.
+/// Returns the same name as upstream, because driver tools and kubelets look it up.
 fn attachment_name(handle: &str, driver: &str, node: &str) -> String {
     let hash = Sha256::digest(format!("{handle}{driver}{node}"));
     format!("csi-{}", hash.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
@@ -195,7 +196,7 @@ fn attach(volume: &Value, node: &str) -> Action {
     Action::Create { kind: &VOLUME_ATTACHMENT, namespace: String::new(), object }
 }
 
-/// One that is wanted. Tells what its driver says against it.
+/// Keeps a needed attachment and reports the driver's attach error, if any.
 fn keep(attachment: &Value, volume: &str, pods: &[Object]) -> Vec<Action> {
     let why = text(attachment, "/status/attachError/message");
     let mut actions = Vec::new();
@@ -233,7 +234,7 @@ fn annotated(attachment: &Value, since: Option<String>) -> Action {
     }
 }
 
-/// Detaches what no pod wants once its node is done with it, or will not say so any more.
+/// Detaches an unused volume once its node has unmounted it or the unmount has timed out.
 fn detach(view: &dyn View, attachment: &Value, volume: Option<&Value>, now: Timestamp) -> Plan {
     let plan = |actions| Plan { actions, wake_at: None };
     let gone = || {
@@ -246,7 +247,7 @@ fn detach(view: &dyn View, attachment: &Value, volume: Option<&Value>, now: Time
     let node = view.get(&NODE, "", text(attachment, "/spec/nodeName"));
     let (Some(node), Some(volume)) = (node, volume) else { return plan(gone()) };
     let name = unique_name(volume);
-    // The run about the node takes this off.
+    // The node's key removes this entry first.
     if items(&node, "/status/volumesAttached").iter().any(|one| text(one, "/name") == name) {
         return Plan::default();
     }
@@ -266,12 +267,12 @@ fn detach(view: &dyn View, attachment: &Value, volume: Option<&Value>, now: Time
     }
 }
 
-/// What a volume is called in a node's status.
+/// Returns the volume's name in a node's status.
 fn unique_name(volume: &Value) -> String {
     format!("kubernetes.io/csi/{}^{}", text(volume, "/spec/csi/driver"), text(volume, "/spec/csi/volumeHandle"))
 }
 
-/// Tells a node which volumes it may mount.
+/// Updates the node's `volumesAttached`, which lists the volumes it may mount.
 fn tell(view: &dyn View, name: &str) -> Vec<Action> {
     let Some(node) = view.get(&NODE, "", name) else { return Vec::new() };
     let (mut attached, mut news) = (BTreeMap::new(), Vec::new());

@@ -1,73 +1,74 @@
-//! What wakes deciders: a changed object, and the keys it concerns. Main types: [`Change`] and [`Watch`].
+//! Object changes, and the watches that map them to work queue keys.
 
 use api::{catalog::Catalog, kinds::Kind};
 
 use crate::{Cluster, Key, view::Object};
 
-/// One object that changed. It is decoded only when asked for, once for all who ask.
+/// A change to one object. The object is decoded lazily, once for all watchers.
 pub trait Change {
-    /// Its kind, in the stored version.
+    /// Returns the object's kind, in the storage version.
     fn kind(&self) -> &'static Kind;
 
-    /// Its namespace; empty if cluster-wide.
+    /// Returns the namespace, or an empty string for cluster-scoped objects.
     fn namespace(&self) -> &str;
 
-    /// Its name.
+    /// Returns the object's name.
     fn name(&self) -> &str;
 
-    /// What it was; `None` if it was created, and in a resync.
+    /// Returns the old object, or `None` on creation and during a resync.
     fn before(&self) -> Option<Object>;
 
-    /// What it is; `None` if it was removed.
+    /// Returns the new object, or `None` if it was removed.
     fn after(&self) -> Option<Object>;
 
-    /// Whether a field of this name may be anywhere in what it was or is. Of stored objects that is known without decoding them.
+    /// Returns whether the old or new object may contain a field with this name. Stored objects do not need decoding
+    /// for this.
     fn may_have(&self, field: &str) -> bool {
         [self.before(), self.after()].into_iter().flatten().any(|object| object.to_string().contains(field))
     }
 
-    /// Whether it is there no longer.
+    /// Returns whether the object was removed.
     fn removed(&self) -> bool;
 
-    /// The kinds that are served.
+    /// Returns the catalog of served kinds.
     fn catalog(&self) -> &Catalog;
 
-    /// Objects of a kind in its namespace, at this change or later.
+    /// Lists objects of `kind` in the changed object's namespace, as of this change or later.
     fn neighbours(&self, kind: &'static Kind) -> Vec<Object>;
 
-    /// Objects of a kind found by one of its [`Kind::indexes`], at this change or later.
+    /// Looks up objects by one of the [`Kind::indexes`], as of this change or later.
     fn by_index(&self, kind: &'static Kind, index: &str, value: &str) -> Vec<Object>;
 }
 
-/// Which kinds are watched.
+/// The kinds that a watch covers.
 #[derive(Clone, Copy, Debug)]
 pub enum Kinds {
-    /// One.
+    /// A single kind.
     One(&'static Kind),
-    /// Every stored kind whose objects live in namespaces.
+    /// Every stored namespaced kind.
     Namespaced,
     /// Every stored kind that can have owners.
     Owned,
-    /// Those of an API group that definitions may add.
+    /// Every kind in an API group that CRDs can add.
     Group(&'static str),
 }
 
-/// A source of keys.
+/// Maps object changes to work queue keys.
 #[derive(Debug)]
 pub struct Watch {
-    /// Changes of these.
+    /// The kinds to watch.
     pub kinds: Kinds,
-    /// The keys that a change concerns. May name too many, never too few.
+    /// Appends the keys that a change affects. Extra keys are harmless; missing keys are a bug.
     pub keys: fn(&dyn Change, &mut Vec<Key>),
 }
 
 impl Kinds {
-    /// The kinds, each once, in their stored version.
+    /// Returns each matching kind once, in its storage version.
     pub fn each(self, catalog: &Catalog) -> impl Iterator<Item = &'static Kind> + '_ {
         catalog.stored().filter(move |kind| self.take(kind))
     }
 
-    /// Whether a kind, in its stored version, is one of them.
+    /// Returns whether `kind`, in its storage version, matches.
     #[must_use]
     pub fn take(self, kind: &Kind) -> bool {
         match self {
@@ -83,10 +84,10 @@ fn is_owned(kind: &Kind) -> bool {
     kind.indexes.iter().any(|index| index.name == api::kinds::OWNER_INDEX)
 }
 
-/// For a controller that facts about the cluster do not concern.
+/// Enqueues nothing. For controllers that do not depend on cluster state.
 pub fn no_facts(_: &Cluster, _: &mut Vec<Key>) {}
 
-/// The key that is the changed object's own name.
+/// Enqueues the changed object's own key.
 pub(crate) fn itself(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.push(Key::new(change.namespace(), change.name()));
 }

@@ -1,4 +1,4 @@
-//! Fills aggregated ClusterRoles with the rules of those their selectors choose.
+//! Fills aggregated ClusterRoles with the rules of the roles that their selectors match.
 //! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/rbac/#aggregated-clusterroles>.
 
 use api::kinds::rbac::CLUSTER_ROLE;
@@ -10,7 +10,7 @@ use crate::{
     Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change, view::Object,
 };
 
-/// The row.
+/// The ClusterRole aggregation controller.
 pub const CONTROLLER: Controller = Controller {
     name: "cluster-role-aggregation",
     account: "clusterrole-aggregation-controller",
@@ -19,7 +19,7 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// Any role may be part of any other: one key stands for all, so that a burst of changes is one run.
+/// Uses one key for all roles, because any role can aggregate any other. A burst of changes then causes one run.
 fn keys(_: &dyn Change, keys: &mut Vec<Key>) {
     keys.push(Key::default());
 }
@@ -31,7 +31,7 @@ fn reconcile(view: &dyn View, _: &Key, _: Timestamp) -> Plan {
     Plan { actions: actions.collect(), wake_at: None }
 }
 
-/// The change that an aggregated role needs.
+/// Returns the patch that brings an aggregated role up to date, if it needs one.
 fn fill(role: &Value, all: &[&Value]) -> Option<Action> {
     let rules = desired_rules(role, all)?;
     if rules == Rule::of_role(role) {
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn an_aggregated_role_holds_the_rules_of_its_parts() {
+    fn aggregates_rules_of_selected_roles() {
         let (pods, nodes) = (part("pods")["rules"][0].clone(), part("nodes")["rules"][0].clone());
         let patch = format!("patch clusterroles whole {{\"rules\":[{pods},{nodes}]}}");
         check(&json!([]), &[&patch]);

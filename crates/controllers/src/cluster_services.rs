@@ -1,11 +1,12 @@
-//! Keeps the two Services that every cluster has: `default/kubernetes`, which leads to the members' API endpoints, and
-//! `kube-system/kube-dns`, the address at which pods ask for names.
-//! Spec: <https://kubernetes.io/docs/tasks/access-application-cluster/access-cluster/#directly-accessing-the-rest-api> and
+//! Maintains the two built-in Services: `default/kubernetes` for the members' API endpoints, and `kube-system/kube-dns`
+//! for cluster DNS.
+//! Spec: <https://kubernetes.io/docs/tasks/access-application-cluster/access-cluster/#directly-accessing-the-rest-api>
+//! and
 //! <https://kubernetes.io/docs/concepts/services-networking/dns-pod-service/>.
 //!
-//! Their addresses are the first and the tenth of the cluster's own range; DNS has one of each range that the cluster was founded
-//! with. The DNS Service selects nothing: every node answers at its addresses by itself. Silent members are left out of the API
-//! endpoints while others are heard.
+//! They use the first and tenth address of the default ServiceCIDR. DNS has one address in each range that the cluster
+//! was created with. The DNS Service has no selector, because every node serves its addresses locally. Unreachable
+//! members are left out of the API endpoints as long as another member is reachable.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -30,7 +31,7 @@ use crate::{
     endpoint_slice_mirroring::SKIP,
 };
 
-/// The row.
+/// The controller for the built-in Services.
 pub const CONTROLLER: Controller = Controller {
     name: "cluster-services",
     account: "cluster-services-controller",
@@ -45,16 +46,15 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// Namespace and name of the Service of the API.
+/// Namespace and name of the API Service.
 pub const API: (&str, &str) = ("default", "kubernetes");
 
-/// Namespace and name of the Service of DNS.
+/// Namespace and name of the DNS Service.
 pub const DNS: (&str, &str) = ("kube-system", "kube-dns");
 
-/// Port of the API's Service.
 const API_PORT: u16 = 443;
 
-/// Name of the cluster's own range.
+/// Name of the default ServiceCIDR.
 const RANGE: &str = "kubernetes";
 
 fn all() -> [Key; 2] {
@@ -82,7 +82,7 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     Plan { actions, wake_at: None }
 }
 
-/// First address of the cluster's own range (the one that ends in zeros).
+/// Returns the network address of the default ServiceCIDR.
 fn range(view: &dyn View) -> Option<IpAddr> {
     let ranges = view.get(&SERVICE_CIDR, "", RANGE)?;
     let first = items(&ranges, "/spec/cidrs").first()?.as_str()?;
@@ -128,7 +128,7 @@ fn api(view: &dyn View, range: IpAddr) -> Vec<Action> {
     actions
 }
 
-/// Where the API is served, by port: of the members that are heard, or of all if none is.
+/// Returns the API addresses of the reachable members by port, or those of all members if none is reachable.
 fn addresses(cluster: &Cluster, four: bool) -> BTreeMap<u16, Vec<IpAddr>> {
     let heard = cluster.members.iter().any(|member| member.silent.is_none());
     let members = cluster.members.iter().filter(|member| !heard || member.silent.is_none());
@@ -143,12 +143,12 @@ fn addresses(cluster: &Cluster, four: bool) -> BTreeMap<u16, Vec<IpAddr>> {
     by_port
 }
 
-/// An endpoint has to be an address that pods can reach.
+/// Returns whether pods can reach the address.
 fn usable(address: &SocketAddr, four: bool) -> bool {
     address.is_ipv4() == four && api::address::special(address.ip()).is_none()
 }
 
-/// Creates the Service, or gives it back its ports. Its address is the API server's to keep.
+/// Creates the Service or restores its ports. The API server protects its cluster IP.
 fn service(view: &dyn View, (namespace, name): (&str, &str), wanted: Value) -> Option<Action> {
     let Some(known) = view.get(&SERVICE, namespace, name) else {
         return Some(Action::Create { kind: &SERVICE, namespace: namespace.into(), object: wanted });
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn the_api_is_where_its_members_are_heard() {
+    fn api_endpoints_list_reachable_members() {
         let world = world()
             .member(member("a", "10.0.0.1:6443", false))
             .member(member("b", "10.0.0.2:6443", true))
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn dns_has_an_address_of_each_family() {
+    fn dns_has_address_per_ip_family() {
         assert!(created(&world(), DNS).is_empty(), "not before they are known");
         for (addresses, policy) in
             [(&["10.43.0.10"][..], "SingleStack"), (&["fd00:43::a", "10.43.0.10"], "PreferDualStack")]

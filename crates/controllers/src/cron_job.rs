@@ -1,8 +1,9 @@
-//! CronJob: a Job each time its schedule says.
+//! The CronJob controller: creates a Job at each scheduled time.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/>.
 //!
-//! A Job's name tells its minute, so that it is made once, whoever makes it. That it was due is written after it is there;
-//! that it runs, once it is seen. Its parts: `due` (which time counts), `history` (which Jobs are kept).
+//! A Job's name contains its scheduled minute, so it is created only once, even across leaders. `lastScheduleTime` is
+//! written after the Job is created, and `active` once the Job is observed. `due` computes the scheduled times and
+//! `history` prunes finished Jobs.
 
 use api::{
     cron::{self, Schedule},
@@ -28,7 +29,7 @@ mod history;
 #[cfg(test)]
 mod tests;
 
-/// The row.
+/// The CronJob controller.
 pub const CONTROLLER: Controller = Controller {
     name: NAME,
     account: NAME,
@@ -42,10 +43,10 @@ pub const CONTROLLER: Controller = Controller {
 
 const NAME: &str = "cronjob-controller";
 
-/// Annotation of a Job that tells when it was due, by the clocks of its CronJob.
+/// Job annotation: the scheduled time, in the CronJob's time zone.
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 
-/// How late one is woken for a time on purpose: clocks are not that exact.
+/// Added to each wake-up time to allow for clock inaccuracy.
 const LATE: jiff::SignedDuration = jiff::SignedDuration::from_millis(100);
 
 fn of_jobs(change: &dyn Change, keys: &mut Vec<Key>) {
@@ -55,7 +56,7 @@ fn of_jobs(change: &dyn Change, keys: &mut Vec<Key>) {
     }
 }
 
-/// One run over a CronJob: what it found out so far.
+/// The state of one CronJob reconciliation.
 struct Run<'a> {
     cron_job: &'a Value,
     jobs: &'a [Object],
@@ -84,12 +85,12 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     plan
 }
 
-/// The name of the Job of a time.
+/// Returns the name of the Job scheduled for `at`.
 fn name_at(cron_job: &Value, at: Timestamp) -> String {
     format!("{}-{}", meta::name(cron_job), at.as_second().div_euclid(60))
 }
 
-/// When a Job that its CronJob made was due.
+/// Returns the Job's scheduled time, if this CronJob created it.
 fn scheduled(cron_job: &Value, job: &Value) -> Option<Timestamp> {
     let at = meta::parse_time(meta::annotation(job, SCHEDULED)?)?;
     (name_at(cron_job, at) == meta::name(job)).then_some(at)
@@ -100,7 +101,7 @@ fn time(status: &Value, field: &str) -> Option<Timestamp> {
 }
 
 impl Run<'_> {
-    /// Brings the status up to date with the Jobs there are.
+    /// Updates the status from the existing Jobs.
     fn follow(&mut self) {
         let mut active = items(&self.status, "/active").to_vec();
         for job in self.jobs {
@@ -131,7 +132,7 @@ impl Run<'_> {
         }
     }
 
-    /// A Job that is not listed: just made, or somebody else's doing.
+    /// Handles a Job missing from `status.active`. It was either just created or created by another client.
     fn seen_first(&mut self, job: &Value) -> Option<Value> {
         let name = meta::name(job);
         if scheduled(self.cron_job, job).is_none() {
@@ -146,14 +147,14 @@ impl Run<'_> {
         }))
     }
 
-    /// Times only go forward.
+    /// Sets a status timestamp, but never moves it backwards.
     fn later(&mut self, field: &str, at: Option<Timestamp>) {
         if let Some(at) = at.filter(|at| time(&self.status, field).is_none_or(|known| known < *at)) {
             self.status[field] = meta::time(at).into();
         }
     }
 
-    /// How it goes on; nothing while it rests, or where it makes no sense.
+    /// Returns the parsed schedule, or `None` if the CronJob is suspended or invalid.
     fn schedule(&mut self) -> Option<Schedule> {
         let (name, text) = (text(self.cron_job, "/spec/timeZone"), text(self.cron_job, "/spec/schedule"));
         let Some(zone) = cron::zone(name) else {
@@ -172,7 +173,7 @@ impl Run<'_> {
         read.ok()
     }
 
-    /// The time for which a Job is to be made now.
+    /// Returns the scheduled time to create a Job for now, if any.
     fn due(&mut self, schedule: &Schedule) -> Option<Timestamp> {
         let found = due::last(self.cron_job, time(&self.status, "lastScheduleTime"), schedule, self.now);
         let (at, many) = match found {
@@ -207,7 +208,7 @@ impl Run<'_> {
         Some(at)
     }
 
-    /// Makes the Job of a time, and then writes that it was due. Jobs that it replaces go.
+    /// Creates the Job for `at`, then records `lastScheduleTime`. Deletes the Jobs that it replaces.
     fn start(mut self, view: &dyn View, at: Timestamp) -> Vec<Action> {
         let mut actions = Vec::new();
         if text(self.cron_job, "/spec/concurrencyPolicy") == "Replace" {
@@ -225,7 +226,7 @@ impl Run<'_> {
             object: job_at(self.cron_job, at),
         };
         self.later("lastScheduleTime", Some(at));
-        // The time is later than the one before, so that the status comes first of what is written.
+        // `lastScheduleTime` has advanced, so the first action is the status write.
         let mut rest = self.written().into_iter();
         actions.push(match rest.next() {
             Some(write) => create.then(write),
@@ -235,7 +236,7 @@ impl Run<'_> {
         actions
     }
 
-    /// The status, where it changed, and the news.
+    /// Returns the status write, if the status changed, followed by the Events.
     fn written(self) -> Vec<Action> {
         let news = self.news.into_iter().map(|news| news.tell(self.cron_job, NAME));
         write_status(&CRON_JOB, self.cron_job, self.status).into_iter().chain(news).collect()
@@ -248,7 +249,7 @@ fn delete(cron_job: &Value, job: &Value) -> Action {
     Action::Delete { target, only, propagation: Some(Propagation::Background) }.then(news.tell(cron_job, NAME))
 }
 
-/// The Job of a time, from the template.
+/// Builds the Job for `at` from the template.
 fn job_at(cron_job: &Value, at: Timestamp) -> Value {
     let part = |pointer: &str| cron_job.pointer(&format!("/spec/jobTemplate{pointer}")).cloned().unwrap_or_default();
     let mut metadata = json!({ "name": name_at(cron_job, at), "ownerReferences": [owner_reference(cron_job)] });
@@ -263,7 +264,7 @@ fn job_at(cron_job: &Value, at: Timestamp) -> Value {
     json!({ "metadata": metadata, "spec": part("/spec") })
 }
 
-/// A time by the clocks of a CronJob.
+/// Formats a time in the CronJob's time zone.
 fn local(cron_job: &Value, at: Timestamp) -> String {
     let zone = cron::zone(text(cron_job, "/spec/timeZone")).unwrap_or(TimeZone::UTC);
     let local = at.to_zoned(zone);

@@ -1,5 +1,5 @@
-//! Accepts the names of definitions, which has their kinds served, and empties those that are being deleted. Spec:
-//! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/>.
+//! Accepts the names of CRDs so that their kinds are served, and deletes the objects of terminating CRDs.
+//! Spec: <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/>.
 
 use api::{
     condition,
@@ -17,10 +17,10 @@ use crate::{
     Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Propagation, Target, View, Watch, change,
 };
 
-/// The row.
+/// The CustomResourceDefinition controller.
 pub const CONTROLLER: Controller = Controller {
     name: "custom-resource-definition",
-    // Upstream does this within its API server. This account may touch objects of all kinds.
+    // Upstream does this inside the API server. This account has access to objects of all kinds.
     account: "generic-garbage-collector",
     watches: &[
         Watch { kinds: Kinds::One(&DEFINITION), keys: itself_or_rivals },
@@ -30,10 +30,10 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// Objects deleted in one run, so that none lasts long; their going causes the next.
+/// The maximum number of deletions per run, to keep runs short. The deletions trigger the next run.
 const DELETES: usize = 500;
 
-/// Names that a definition gives up are free for others.
+/// Enqueues the CRD. If it was removed, also enqueues the CRDs that want its names.
 fn itself_or_rivals(change: &dyn Change, keys: &mut Vec<Key>) {
     change::itself(change, keys);
     if change.removed() {
@@ -43,7 +43,7 @@ fn itself_or_rivals(change: &dyn Change, keys: &mut Vec<Key>) {
     }
 }
 
-/// A definition goes once its last object has.
+/// Enqueues a CRD when one of its objects is removed, so that it can be finalized after the last one.
 fn emptied(change: &dyn Change, keys: &mut Vec<Key>) {
     let kind = change.kind();
     if change.removed() && kind.hooks.custom.is_some() {
@@ -60,7 +60,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     Plan { actions, wake_at: None }
 }
 
-/// Takes the names if nobody else of the group has them.
+/// Accepts the names unless another CRD in the group uses them.
 fn accept(view: &dyn View, definition: &Value, now: Timestamp) -> Option<Action> {
     let conflict = conflict(view, definition);
     let mut status = definition.get("status").cloned().unwrap_or_else(|| json!({}));
@@ -81,7 +81,7 @@ fn accept(view: &dyn View, definition: &Value, now: Timestamp) -> Option<Action>
     (definition.get("status") != Some(&status)).then(|| patch(definition, json!({ "status": status })))
 }
 
-/// The first name that another definition of the group has, and what it is.
+/// Returns the reason and the first name that conflicts with another CRD in the group.
 fn conflict(view: &dyn View, definition: &Value) -> Option<(&'static str, String)> {
     let rivals = |name: &String| view.by_index(&DEFINITION, NAMES_INDEX, name).collect::<Vec<_>>();
     let mut others: Vec<_> = names(definition).iter().flat_map(rivals).collect();
@@ -107,7 +107,7 @@ fn accepted(field: &str) -> String {
     format!("/status/acceptedNames/{field}")
 }
 
-/// Deletes what is left of its objects; then it may go.
+/// Deletes the CRD's remaining objects, then removes its finalizer.
 fn empty(view: &dyn View, definition: &Value, now: Timestamp) -> Vec<Action> {
     if !meta::finalizers(definition).any(|one| one == FINALIZER) {
         return Vec::new();
@@ -137,7 +137,7 @@ fn let_go(definition: &Value) -> Action {
     patch(definition, json!({ "metadata": { "finalizers": others } }))
 }
 
-/// All that is said of a definition goes through its status, where policies for definitions have no say.
+/// Patches through the status subresource, which policies for CRDs do not apply to.
 fn patch(definition: &Value, patch: Value) -> Action {
     let (target, only) = (Target::of(&DEFINITION, definition), Preconditions::unchanged(definition));
     Action::Patch { target, part: "status", patch: Patch::Merge(patch), only }
@@ -168,16 +168,16 @@ mod tests {
         json!({ "plural": plural, "singular": kind.to_lowercase(), "kind": kind, "listKind": format!("{kind}List") })
     }
 
-    /// The world after the controller has nothing left to do.
+    /// Reconciles until the controller has nothing left to do.
     fn settled(mut world: World, name: &str) -> World {
         let mut steps = (0..9).map(|_| world.step(&CONTROLLER, &Key::new("", name)));
-        assert!(steps.any(|told| told.is_empty()), "it comes to rest");
+        assert!(steps.any(|told| told.is_empty()), "the controller converges");
         drop(steps);
         world
     }
 
     #[test]
-    fn names_are_accepted_once_and_the_kind_is_served() {
+    fn accepts_names_once_and_serves_kind() {
         let world = World::default().with(&DEFINITION, "", "tabs.example.com", definition(&names("tabs", "Tab"), &[]));
         let world = settled(world, "tabs.example.com");
         let found = world.get(&DEFINITION, "", "tabs.example.com").unwrap();
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_definition_goes_after_its_objects() {
+    fn deletes_crd_after_its_objects() {
         let world = World::default().with(&DEFINITION, "", "pads.example.com", definition(&names("pads", "Pad"), &[]));
         let world = settled(world, "pads.example.com");
         let mut object = (*world.get(&DEFINITION, "", "pads.example.com").unwrap()).clone();

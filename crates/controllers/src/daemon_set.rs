@@ -1,9 +1,9 @@
-//! DaemonSet: a pod on each node that is meant.
+//! The DaemonSet controller: runs one pod on each eligible node.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/daemonset/>.
 //!
-//! A run finds the revision (`history`) and which nodes are meant (`nodes`), then what each node lacks or has too much of
-//! (`manage`); only where that is nothing, old pods are replaced (`rollout`). Pods (`pods`) are bound by the scheduler, to the
-//! one node that their affinity names.
+//! A run finds the current revision (`history`) and the eligible nodes (`nodes`), then creates missing pods and deletes
+//! excess ones (`manage`). Old pods are replaced (`rollout`) only if there is nothing else to do. The scheduler binds
+//! each pod (`pods`) to the node that its affinity names.
 
 use api::{
     kinds::{controller_revision::CONTROLLER_REVISION, daemon_set::DAEMON_SET, node::NODE, pod::POD},
@@ -32,7 +32,7 @@ mod tests;
 
 use nodes::Daemons;
 
-/// The row.
+/// The DaemonSet controller.
 pub const CONTROLLER: Controller = Controller {
     name: NAME,
     account: "daemon-set-controller",
@@ -46,15 +46,15 @@ pub const CONTROLLER: Controller = Controller {
     reconcile: |view, key, now| CLAIM.reconcile(view, key, |set| attend(view, set, now)),
 };
 
-/// Its name in events, which is not that of its account.
+/// The Event source, which differs from the ServiceAccount name.
 const NAME: &str = "daemonset-controller";
 
 const CLAIM: Claim = Claim::any(&DAEMON_SET).with_revisions();
 
-/// Label of revisions and pods: the hash of the template.
+/// The label on revisions and pods that holds the template hash.
 const HASH_LABEL: &str = "controller-revision-hash";
 
-/// A node concerns every set, where what sets look at has changed.
+/// Enqueues every DaemonSet when a node is added or removed, or its labels or taints change.
 fn of_nodes(change: &dyn Change, keys: &mut Vec<Key>) {
     let seen = |node: &Object| (node.pointer("/metadata/labels").cloned(), node.pointer("/spec/taints").cloned());
     let (old, new) = (change.before(), change.after());
@@ -65,7 +65,8 @@ fn of_nodes(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.extend(sets.iter().map(|set| Key::new(meta::namespace(set), meta::name(set))));
 }
 
-/// A set that is being deleted is left to the garbage collector: what its revisions were may be gone.
+/// Reconciles one DaemonSet. A terminating one is left to the garbage collector, because its revisions may already be
+/// deleted.
 fn attend(view: &dyn View, set: &Object, now: Timestamp) -> Plan {
     if meta::is_being_deleted(set) {
         return Plan::default();
@@ -94,7 +95,7 @@ fn attend(view: &dyn View, set: &Object, now: Timestamp) -> Plan {
     }
 }
 
-/// Revisions beyond the limit that no pod has, the oldest first.
+/// Deletes unused revisions beyond the history limit, oldest first.
 fn outdated(history: &History<'_>, present: &Value, pods: &[Object]) -> Vec<Action> {
     let old: Vec<&Object> = history.but(meta::name(present)).collect();
     let surplus = old.len().saturating_sub(history.limit());

@@ -1,9 +1,12 @@
-//! Deployment: ReplicaSets, one for each template it had, scaled so that the newest replaces the others step by step.
+//! The Deployment controller: keeps one ReplicaSet per template, and scales them so that the newest replaces the
+//! others.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/>.
 //!
-//! A run works on a model of all its sets (`sets`): it finds or makes the newest (`newest`), decides sizes (`scale`,
-//! `rollout`), drops old history (`history`), says how things are (`status`), and the differences are its plan.
-//! Leaves out: rolling back by annotation, which no present client uses.
+//! A run works on a model of all the ReplicaSets (`sets`). It finds or creates the newest (`newest`), computes replica
+//! counts (`scale`, `rollout`), prunes old revisions (`history`) and computes the status (`status`). The plan is the
+//! difference between the model and the stored objects.
+//!
+//! Rollback by annotation is not implemented, because no current client uses it.
 
 use api::{
     kinds::{deployment::DEPLOYMENT, read::text, replica_set::REPLICA_SET, workload::selector},
@@ -29,7 +32,7 @@ mod tests;
 
 use sets::Rollout;
 
-/// The row.
+/// The Deployment controller.
 pub const CONTROLLER: Controller = Controller {
     name: NAME,
     account: "deployment-controller",
@@ -43,11 +46,11 @@ pub const CONTROLLER: Controller = Controller {
 
 const NAME: &str = "deployment-controller";
 
-/// Start of the name of a key that stands for a ReplicaSet without a controller; no object's name has it.
+/// The key prefix for an orphaned ReplicaSet. No object name can start with it.
 const ORPHAN: &str = "orphan/";
 
-/// The deployment that controls a set; and a set that nobody controls, if somebody may want it now. A set's status tells
-/// when its last pod is gone, so that pods need not be watched.
+/// Enqueues the ReplicaSet's Deployment, or the ReplicaSet itself if it is an orphan that may now be adopted. Pods are
+/// not watched, because the ReplicaSet's status shows when its last pod is deleted.
 fn of_sets(change: &dyn Change, keys: &mut Vec<Key>) {
     let (old, new) = (change.before(), change.after());
     for set in [&old, &new].into_iter().flatten() {
@@ -71,7 +74,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     }
 }
 
-/// A deployment adopts an orphan that it selects.
+/// Lets a Deployment whose selector matches adopt the orphan.
 fn take_in(view: &dyn View, namespace: &str, set: &str) -> Vec<Action> {
     let orphan = |set: &Object| !meta::is_being_deleted(set) && meta::controller_of(set).is_none();
     let Some(set) = view.get(&REPLICA_SET, namespace, set).filter(orphan) else { return Vec::new() };

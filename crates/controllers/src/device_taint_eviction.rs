@@ -1,6 +1,8 @@
-//! Deletes pods whose devices have NoExecute taints that their claims do not tolerate, or no longer.
-//! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#device-taints-and-tolerations>.
-//! Leaves out taints by rules (DeviceTaintRule), which Kubernetes 1.36 has switched off.
+//! Evicts pods whose devices have NoExecute taints that their claims do not tolerate, or no longer tolerate.
+//! Spec:
+//! <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#device-taints-and-tolerations>.
+//!
+//! DeviceTaintRule is not implemented; it is disabled in Kubernetes 1.36.
 
 use api::{
     kinds::{
@@ -19,7 +21,7 @@ use crate::{
     taint_eviction::{Manager, Tolerance, evict},
 };
 
-/// The row.
+/// The device taint eviction controller.
 pub const CONTROLLER: Controller = Controller {
     name: "device-taint-eviction-controller",
     account: "device-taint-eviction-controller",
@@ -42,7 +44,7 @@ fn evicts(taint: &&Value) -> bool {
     text(taint, "/effect") == "NoExecute"
 }
 
-/// Claims with devices of the slice's pool, where any of those has a taint.
+/// Enqueues the claims with devices in the slice's pool, if a device in the slice has a NoExecute taint.
 fn of_slices(change: &dyn Change, keys: &mut Vec<Key>) {
     let Some(slice) = change.after() else { return };
     let devices = items(&slice, "/spec/devices");
@@ -73,7 +75,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     plan
 }
 
-/// Until when a claim may have a device.
+/// Returns when the claim stops tolerating the allocated device's taints.
 fn ends(view: &dyn View, given: &Value) -> Option<Timestamp> {
     let slices: Vec<_> = view.by_index(&RESOURCE_SLICE, POOL_INDEX, &pool_of(given)).collect();
     let generation = |slice: &Value| slice.pointer("/spec/pool/generation").and_then(Value::as_i64);
@@ -113,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_go_when_a_taint_of_their_device_is_borne_no_longer() {
+    fn evicts_when_toleration_expires() {
         let exists = |seconds: Value| json!([{ "key": "k", "operator": "Exists", "tolerationSeconds": seconds }]);
         check("NoSchedule", json!([]), false, None);
         check("NoExecute", json!([]), true, None);

@@ -1,8 +1,8 @@
-//! How many pods of a PodDisruptionBudget may be evicted now, and how it stands with those that were.
-//! Spec: <https://kubernetes.io/docs/tasks/run-application/configure-pdb/>. Evictions spend what is worked out here
-//! (`apiserver`, `pods/eviction`).
+//! Computes how many disruptions each PodDisruptionBudget allows, and tracks the evicted pods.
+//! Spec: <https://kubernetes.io/docs/tasks/run-application/configure-pdb/>.
 //!
-//! A pod that was to be evicted but lives on counts again after a while, and is said to be no target any longer.
+//! The API server's `pods/eviction` handler spends this budget. If an evicted pod is not deleted in time, it counts as
+//! healthy again and its DisruptionTarget condition is cleared.
 
 use api::{
     condition,
@@ -32,7 +32,7 @@ mod tests;
 
 use expected::Expected;
 
-/// The row.
+/// The disruption controller.
 pub const CONTROLLER: Controller = Controller {
     name: "disruption",
     account: "disruption-controller",
@@ -48,13 +48,13 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// Time in which the deletion that an eviction brings is seen; and after which a pod that lives on is no target.
+/// How long to wait for an evicted pod's deletion. A DisruptionTarget condition is stale after the same time.
 const DELETION_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
 
-/// Start of the name of a key that stands for a pod; no object's name has it.
+/// The key prefix for a pod. No object name can start with it.
 const TARGET: &str = "pod/";
 
-/// The budgets that a pod is or was protected by; and the pod itself while it is to be evicted.
+/// Enqueues the budgets that select the old or new pod, and the pod itself if it is a disruption target.
 fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
     let (old, new) = (change.before(), change.after());
     if let Some(pod) = &new
@@ -72,13 +72,13 @@ fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
     }
 }
 
-/// What of a pod a budget looks at.
+/// Returns the pod fields that affect a budget.
 fn weight(pod: &Value) -> (bool, bool, Option<&Value>, Option<&Value>) {
     let labels = pod.pointer("/metadata/labels");
     (meta::is_being_deleted(pod), ready_since(pod).is_some(), labels, meta::controller_of(pod))
 }
 
-/// Another size changes what shares are shares of.
+/// Enqueues the namespace's budgets when a workload is scaled, because percentages depend on its replica count.
 fn of_owners(change: &dyn Change, keys: &mut Vec<Key>) {
     let size = |owner: Option<Object>| owner.map(|owner| owner.pointer("/spec/replicas").cloned());
     if size(change.before()) != size(change.after()) {
@@ -117,7 +117,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     plan
 }
 
-/// The status that the pods there are give.
+/// Computes the budget's status from its pods.
 fn worked_out(
     budget: &Value,
     pods: &[Object],
@@ -129,7 +129,7 @@ fn worked_out(
         !meta::is_being_deleted(pod) && !disrupted.contains_key(meta::name(pod)) && ready_since(pod).is_some()
     };
     let healthy = i64::try_from(pods.iter().filter(counts).count()).unwrap_or(i64::MAX);
-    // Without any pod nothing is allowed: the first ones may appear before they are counted.
+    // Allow nothing if no pods are expected, because the first pods may appear before they are counted.
     let allowed = if expected.pods <= 0 { 0 } else { (healthy - expected.healthy).max(0) };
     let mut changed = budget.clone();
     let conditions = items(budget, "/status/conditions");
@@ -144,7 +144,7 @@ fn worked_out(
     changed["status"].take()
 }
 
-/// Pods that were evicted and whose deletion is not seen yet, and when the first of them counts again.
+/// Returns the evicted pods whose deletion has not been observed, and when the first of them times out.
 fn disrupted(
     budget: &Value,
     pods: &[Object],
@@ -168,7 +168,7 @@ fn disrupted(
     (kept, wake_at)
 }
 
-/// What people should know about the pods that were found.
+/// Returns an Event if the budget selects no pods or unmanaged pods.
 fn noted(budget: &Value, pods: &[Object], expected: &Expected) -> Option<Action> {
     if pods.is_empty() {
         return Some(told(budget, "Normal", "NoPods", "No matching pods found".into()));
@@ -186,7 +186,7 @@ fn told(about: &Value, severity: &'static str, reason: &'static str, message: St
     Action::Event(Event { about: about.clone(), component: "controllermanager", severity, reason, message })
 }
 
-/// Since when a pod that lives is to be evicted. What its kubelet says of its own doing stays.
+/// Returns since when a running pod has been a disruption target. Ignores the condition if the kubelet set it.
 fn target_since(pod: &Value) -> Option<Timestamp> {
     let target = condition::of(pod, "DisruptionTarget")?;
     let lasts =
@@ -195,7 +195,7 @@ fn target_since(pod: &Value) -> Option<Timestamp> {
     is_target.then(|| meta::parse_time(text(target, "/lastTransitionTime")).unwrap_or(Timestamp::MIN))
 }
 
-/// A pod that was to be evicted and lives on is no target any longer.
+/// Clears the DisruptionTarget condition of a pod that was not deleted in time.
 fn spared(pod: &Value, now: Timestamp) -> Plan {
     let Some(at) = target_since(pod).map(after) else { return Plan::default() };
     if at > now {

@@ -1,9 +1,9 @@
-//! Keeps the EndpointSlices of Services that select pods. Spec:
-//! <https://kubernetes.io/docs/concepts/services-networking/endpoint-slices/>.
+//! Maintains the EndpointSlices of Services with a selector.
+//! Spec: <https://kubernetes.io/docs/concepts/services-networking/endpoint-slices/>.
 //!
-//! A run for one Service looks at its pods and slices, changes only the slices that have to change, and leaves every
-//! endpoint in the slice where it is. Leaves out: the annotation that tells when a change began,
-//! and Services without a selector ([`crate::endpoint_slice_mirroring`], or who wrote the slices by hand).
+//! A run updates only the slices that must change, and never moves an endpoint between slices. The
+//! last-change-trigger-time annotation is not set. Services without a selector are handled by
+//! [`crate::endpoint_slice_mirroring`] or have manually written slices.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ use crate::{
 
 mod place;
 
-/// The row.
+/// The EndpointSlice controller.
 pub const CONTROLLER: Controller = Controller {
     name: "endpoint-slice",
     account: "endpointslice-controller",
@@ -41,13 +41,12 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// Who keeps these slices, as their label says.
+/// The value of the managed-by label on these slices.
 const MANAGER: &str = "endpointslice-controller.k8s.io";
 
-/// Label of a Node with its failure zone.
 const ZONE: &str = "topology.kubernetes.io/zone";
 
-/// What somebody else did to a slice of ours is put right.
+/// Enqueues the Service of a managed slice, so that external changes are reverted.
 fn of_slice(change: &dyn Change, keys: &mut Vec<Key>) {
     for slice in [change.before(), change.after()].into_iter().flatten() {
         if let Some(service) = meta::label(&slice, SERVICE_NAME).filter(|_| is_ours(&slice)) {
@@ -84,7 +83,7 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     Plan { actions, wake_at: None }
 }
 
-/// Endpoints by the ports they share.
+/// Returns the desired endpoints, grouped by port set.
 fn wanted(view: &dyn View, service: &Value, pods: &[Object], family: &str) -> place::Wanted {
     let mut zones = BTreeMap::new();
     let mut wanted = place::Wanted::new();
@@ -124,7 +123,7 @@ fn endpoint(service: &Value, pod: &Value, address: &str, node: &str, zone: Optio
     endpoint
 }
 
-/// For whom an endpoint is, where the Service wants its traffic close.
+/// Returns the topology hints for the Service's `trafficDistribution`.
 fn hints(service: &Value, node: &str, zone: Option<&str>) -> Option<Value> {
     let wanted = text(service, "/spec/trafficDistribution");
     let mut hints = Map::new();
@@ -137,7 +136,7 @@ fn hints(service: &Value, node: &str, zone: Option<&str>) -> Option<Value> {
     (!hints.is_empty()).then(|| hints.into())
 }
 
-/// The ports of a Service as they are in this pod. One whose name the pod does not know is left out.
+/// Resolves the Service's ports for this pod. Skips named ports that the pod does not define.
 fn ports(service: &Value, pod: &Value) -> Value {
     let port = |port: &Value| {
         let target = service_pods::target(pod, port)?;
@@ -152,7 +151,7 @@ fn ports(service: &Value, pod: &Value) -> Value {
     fields::ports(service).iter().filter_map(port).collect::<Vec<_>>().into()
 }
 
-/// A slice has its Service's labels, and its own.
+/// Returns a slice's labels: the Service's labels plus the controller's.
 fn labels(service: &Value) -> Map<String, Value> {
     let mut labels: Map<String, Value> = meta::labels(service).map(|(key, value)| (key.into(), value.into())).collect();
     labels.remove(HEADLESS);

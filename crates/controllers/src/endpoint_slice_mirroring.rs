@@ -1,4 +1,4 @@
-//! Keeps EndpointSlices equal to the Endpoints that somebody wrote by hand for a Service without a selector.
+//! Mirrors the manually managed Endpoints of a Service without a selector into EndpointSlices.
 //! Spec: <https://kubernetes.io/docs/concepts/services-networking/service/#endpointslice-mirroring>.
 
 use api::{
@@ -18,7 +18,7 @@ use crate::{
     view::Object,
 };
 
-/// The row.
+/// The EndpointSlice mirroring controller.
 pub const CONTROLLER: Controller = Controller {
     name: "endpoint-slice-mirroring",
     account: "endpointslicemirroring-controller",
@@ -31,16 +31,16 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// Who keeps these slices, as their label says.
+/// The value of the managed-by label on these slices.
 const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
 
 /// Label of Endpoints that are not mirrored.
 pub(crate) const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
 
-/// Annotation of Endpoints that serve to elect a leader.
+/// The annotation of Endpoints that are used for leader election.
 const ELECTION: &str = "control-plane.alpha.kubernetes.io/leader";
 
-/// Addresses of one subset that are mirrored.
+/// The maximum number of mirrored addresses per subset.
 const MAX_ADDRESSES: usize = 1000;
 
 fn of_slice(change: &dyn Change, keys: &mut Vec<Key>) {
@@ -83,7 +83,7 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     Plan { actions, wake_at: None }
 }
 
-/// The Endpoints to mirror: those of a Service without a selector that nothing excludes.
+/// Returns the Endpoints to mirror, if the Service has no selector and they are not excluded.
 fn source(view: &dyn View, key: &Key) -> Option<Object> {
     let endpoints = view.get(&ENDPOINTS, &key.namespace, &key.name)?;
     let service = view.get(&SERVICE, &key.namespace, &key.name)?;
@@ -99,7 +99,7 @@ fn update(known: &Object, wanted: &Value) -> Option<Action> {
     (object != **known).then_some(Action::Update { kind: &ENDPOINT_SLICE, part: "", object })
 }
 
-/// One slice for each subset and family.
+/// Builds one slice per subset and IP family.
 fn mirror(endpoints: &Value, service: &str) -> Vec<Value> {
     let mut labels: Map<String, Value> =
         meta::labels(endpoints).map(|(key, value)| (key.into(), value.into())).collect();
@@ -137,7 +137,7 @@ fn endpoint(address: &Value, ready: bool) -> Value {
     endpoint
 }
 
-/// As stored: every port has a name and a protocol.
+/// Returns the ports in their stored form, where each has a name and a protocol.
 fn ports(subset: &Value) -> Value {
     let port = |port: &Value| {
         let mut own = json!({ "name": text(port, "/name"), "port": port["port"], "protocol": port["protocol"] });
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_by_hand_become_one_slice_a_family() {
+    fn mirrors_one_slice_per_ip_family() {
         let service = json!({ "spec": { "type": "ClusterIP" } });
         let mut world = world(json!({})).with(&SERVICE, "d", "s", service);
         let created = world.plan(&CONTROLLER, &Key::new("d", "s")).actions;
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn some_endpoints_are_not_mirrored() {
+    fn skips_excluded_endpoints() {
         check(&world(json!({})), &[]);
         let service = json!({ "spec": { "type": "ClusterIP" } });
         check(&world(json!({ SKIP: "true" })).with(&SERVICE, "d", "s", service), &[]);

@@ -1,7 +1,7 @@
-//! Keeps the Endpoints object of every Service that selects pods, for clients that do not know EndpointSlices.
+//! Maintains the Endpoints object of every Service with a selector, for clients that do not use EndpointSlices.
 //! Spec: <https://kubernetes.io/docs/concepts/services-networking/service/#endpoints>.
 //!
-//! Leaves out: the annotation that tells when a change began.
+//! The last-change-trigger-time annotation is not set.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -24,7 +24,7 @@ use crate::{
     view::Object,
 };
 
-/// The row.
+/// The Endpoints controller.
 pub const CONTROLLER: Controller = Controller {
     name: "endpoints",
     account: "endpoint-controller",
@@ -37,16 +37,16 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// Label that names who keeps an Endpoints object.
+/// The label that names the manager of an Endpoints object.
 const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 
-/// Its value here.
+/// This controller's value for that label.
 const MANAGER: &str = "endpoint-controller";
 
-/// Annotation of an object that tells only some of the endpoints.
+/// The annotation of a truncated Endpoints object.
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 
-/// Most addresses in one Endpoints object; the rest is told by slices only.
+/// The maximum number of addresses in an Endpoints object. The rest appear only in EndpointSlices.
 const MAX_ADDRESSES: usize = 1000;
 
 fn removed(change: &dyn Change, keys: &mut Vec<Key>) {
@@ -118,14 +118,14 @@ fn annotate(object: &mut Value, over: bool) {
     meta::set(object, "annotations", (!notes.is_empty()).then(|| notes.into()));
 }
 
-/// Addresses, in order, of pods that share their ports: those that are ready, and those that are not.
+/// The sorted ready and unready addresses of pods with the same ports.
 #[derive(Default)]
 struct Subset {
     ready: BTreeMap<(IpAddr, String), Value>,
     unready: BTreeMap<(IpAddr, String), Value>,
 }
 
-/// Subsets in order of their ports, and whether some addresses had no room.
+/// Returns the subsets, sorted by ports, and whether they were truncated.
 fn subsets(service: &Value, pods: &[Object]) -> (Vec<Value>, bool) {
     let all = service_pods::publishes_all(service);
     let family = fields::families(service).first().copied().unwrap_or("IPv4");
@@ -176,7 +176,7 @@ fn endpoint(service: &Value, pod: &Value, address: &str) -> Value {
     endpoint
 }
 
-/// The ports of the Service in this pod, each as JSON.
+/// Resolves the Service's ports for this pod, each as a JSON string.
 fn ports(service: &Value, pod: &Value) -> BTreeSet<String> {
     let port = |port: &Value| {
         let mut own = json!({ "port": service_pods::target(pod, port)?, "protocol": port["protocol"] });
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn ready_and_other_pods_are_told_apart_in_the_order_of_their_addresses() {
+    fn separates_ready_and_unready_sorted_by_address() {
         let mut dying = pod("10.1.0.4", "True");
         dying["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
         let world = world()
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_pod_with_its_ports_takes_its_subset_along() {
+    fn removes_subset_with_its_last_pod() {
         let service = json!({ "spec": { "type": "ClusterIP", "selector": { "app": "a" }, "ports": [
             { "name": "one", "port": 80, "targetPort": "first", "protocol": "TCP" },
             { "name": "other", "port": 81, "targetPort": "second", "protocol": "TCP" },
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_of_ours_goes_with_its_service() {
+    fn deletes_managed_endpoints_with_service() {
         let check = |world: World, expect: &[&str]| assert_eq!(world.told(&CONTROLLER, &key()), expect);
         check(world(), &["create endpoints d/s"]);
         let ours = json!({ "metadata": { "labels": { MANAGED_BY: MANAGER } } });

@@ -1,4 +1,4 @@
-//! Where nodes are reached from outside, and which of their ports Services of type LoadBalancer have there. Main function: [`entrances`].
+//! The nodes' external addresses, and the ports that LoadBalancer Services occupy on them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,13 +16,13 @@ use serde_json::Value;
 
 use crate::{Change, Key, View, load_balancer::EXCLUDED, view::Object};
 
-/// Addresses that are told: enough for any resolver.
+/// The maximum number of published addresses, which is enough for any resolver.
 const ADDRESSES_MAX: usize = 32;
 
-/// Ports of addresses that lead to Services.
+/// The LoadBalancer Service on each port, by address.
 type Lent = BTreeMap<String, BTreeMap<u16, Name>>;
 
-/// Wakes `key` where a node is reached elsewhere: most of its changes are no matter of that.
+/// Enqueues `key` if a node's addresses changed. Most node updates do not change them.
 pub(crate) fn of_node(change: &dyn Change, key: Key, keys: &mut Vec<Key>) {
     let reached = |node: Option<Object>| node.map(|node| addresses(&node)).unwrap_or_default();
     if reached(change.before()) != reached(change.after()) {
@@ -30,7 +30,7 @@ pub(crate) fn of_node(change: &dyn Change, key: Key, keys: &mut Vec<Key>) {
     }
 }
 
-/// Wakes `key` where a Service has other ports of the nodes.
+/// Enqueues `key` if the node ports that a LoadBalancer Service occupies changed.
 pub(crate) fn of_service(change: &dyn Change, key: Key, keys: &mut Vec<Key>) {
     let has = |service: Option<Object>| service.map(|service| lent(&[service])).unwrap_or_default();
     if has(change.before()) != has(change.after()) {
@@ -38,7 +38,7 @@ pub(crate) fn of_service(change: &dyn Change, key: Key, keys: &mut Vec<Key>) {
     }
 }
 
-/// Every address at which a node that serves is reached.
+/// Returns the addresses of all nodes that serve traffic.
 pub(crate) fn entrances(view: &dyn View) -> Vec<Entrance> {
     let lent = lent(&view.selected(&SERVICE, "spec.type", "LoadBalancer"));
     let excluded = view.judge().findings.excluded_nodes;
@@ -67,7 +67,7 @@ fn lent(services: &[Object]) -> Lent {
     lent
 }
 
-/// Those for the world outside, where a node has such; each with the node's own that it stands for.
+/// Returns a node's external addresses, or else its internal ones. Each comes with the node addresses that it maps to.
 fn addresses(node: &Value) -> Vec<(String, Vec<String>)> {
     if !condition::holds(node, "Ready") || meta::label(node, EXCLUDED).is_some() || meta::is_being_deleted(node) {
         return Vec::new();
@@ -79,7 +79,7 @@ fn addresses(node: &Value) -> Vec<(String, Vec<String>)> {
     let (outside, own) = (of("ExternalIP"), of("InternalIP"));
     match outside.is_empty() {
         true => own.into_iter().map(|ip| (ip.clone(), vec![ip])).collect(),
-        // Whoever translates keeps the port.
+        // NAT is assumed to preserve the port.
         false => outside.into_iter().map(|ip| (ip.clone(), own.iter().cloned().chain([ip]).collect())).collect(),
     }
 }

@@ -1,4 +1,5 @@
-//! Makes the claims of pods' ephemeral volumes: `<pod>-<volume>`, owned by the pod, so that they go with it.
+//! Creates the PVCs of generic ephemeral volumes. Each is named `<pod>-<volume>` and owned by the pod, so it is deleted
+//! with the pod.
 //! Spec: <https://kubernetes.io/docs/concepts/storage/ephemeral-volumes/#generic-ephemeral-volumes>.
 
 use api::{
@@ -17,7 +18,7 @@ use crate::{
     workload::{News, is_controlled_by, owner_reference},
 };
 
-/// The row.
+/// The ephemeral volume controller.
 pub const CONTROLLER: Controller = Controller {
     name: "ephemeral-volume-controller",
     account: "ephemeral-volume-controller",
@@ -29,17 +30,17 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// Time after which a name that somebody else has is tried again: nothing tells when it is free.
+/// The retry delay when an unrelated PVC has the name. No watch reports when the name becomes free.
 const TAKEN_PAUSE: SignedDuration = SignedDuration::from_secs(60);
 
-/// Few pods have such a volume.
+/// Enqueues only pods that may have an ephemeral volume, which few do.
 fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
     if change.may_have("\"ephemeral\"") {
         change::itself(change, keys);
     }
 }
 
-/// The pod whose claim is gone.
+/// Enqueues the owner pod of a deleted PVC.
 fn of_claims(change: &dyn Change, keys: &mut Vec<Key>) {
     let gone = change.before().filter(|_| change.removed());
     let Some(claim) = gone else { return };
@@ -110,14 +111,14 @@ mod tests {
     }
 
     #[test]
-    fn only_a_pod_with_such_a_volume_is_looked_at() {
+    fn enqueues_only_pods_with_ephemeral_volumes() {
         let woken = |pod: Value| World::keys(&CONTROLLER, &POD, "n", "p", None, Some(pod));
         assert_eq!(woken(Value::clone(&world().object(&POD, "n", "p"))), [Key::new("n", "p")]);
         assert_eq!(woken(json!({ "spec": { "volumes": [{ "name": "own", "emptyDir": {} }] } })), []);
     }
 
     #[test]
-    fn a_pod_has_the_claims_of_its_own() {
+    fn creates_claims_owned_by_pod() {
         let create = "create persistentvolumeclaims n/p-own";
         check(&world(), &[create]);
         let plan = world().plan(&CONTROLLER, &Key::new("n", "p"));

@@ -1,7 +1,7 @@
-//! Events end some time after their last write, as those of upstream do with their lease. Main type: [`Expiry`].
+//! Expires Events a fixed time after their last write, as upstream does with etcd leases.
 //!
-//! It has all events in the order of their last writes, so that only those whose time has come are looked at, and the first after
-//! them. Unlike a controller it remembers; a new leader learns anew.
+//! Events are ordered by their last write, so each pass reads only the expired ones and the next one. Unlike a
+//! controller, this component is stateful. A new leader rebuilds the state.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -14,53 +14,54 @@ use serde_json::Value;
 
 use crate::Object;
 
-/// Events removed in one transaction: enough to keep up with those that write them, few enough that no other writer waits.
+/// The number of Events deleted per transaction: enough to keep up with writers, but few enough not to delay them.
 pub const BATCH: usize = 200;
 
-/// Where an event is stored.
+/// An Event's storage key.
 type Key = Arc<str>;
 
-/// All events by the revision of their last write. Memory: some 50 bytes for each.
+/// All Events, ordered by the revision of their last write. Uses about 50 bytes per Event.
 #[derive(Debug)]
 pub struct Expiry {
-    /// When each was written, once known.
+    /// The time of each Event's last write, once known.
     events: BTreeMap<(u64, Key), Option<Timestamp>>,
-    /// Whatever an event says, it was not written later than it was found.
+    /// The start time. It caps the timestamps of Events that already existed.
     since: Timestamp,
 }
 
-/// What is to be done now, and when to look again.
+/// The Events to delete now, and when to check again.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Due {
-    /// Events to remove, if they are still as of these revisions.
+    /// The Events to delete, provided they are still at these revisions.
     pub expired: Vec<(u64, Key)>,
-    /// When the next one ends; `None` if there is none.
+    /// When the next Event expires, or `None` if there is none.
     pub next: Option<Timestamp>,
 }
 
 impl Expiry {
-    /// Knows no event yet.
+    /// Creates an empty tracker.
     #[must_use]
     pub fn new(now: Timestamp) -> Self {
         Self { events: BTreeMap::new(), since: now }
     }
 
-    /// Takes note of an event that was there at the start. When it was written it says itself.
+    /// Tracks an Event that existed at startup. Its write time is read from its own timestamps.
     pub fn found(&mut self, revision: u64, key: Key) {
         self.events.insert((revision, key), None);
     }
 
-    /// Takes note of an event that was written just now.
+    /// Tracks an Event that was just written.
     pub fn written(&mut self, revision: u64, key: Key, now: Timestamp) {
         self.events.insert((revision, key), Some(now));
     }
 
-    /// Forgets what an event was, since it was written again or has gone.
+    /// Stops tracking a revision of an Event that was rewritten or deleted.
     pub fn forget(&mut self, revision: u64, key: &Key) {
         self.events.remove(&(revision, key.clone()));
     }
 
-    /// At most [`BATCH`] events that were written longer ago than `ttl`. They stay known until they are forgotten.
+    /// Returns up to [`BATCH`] Events last written more than `ttl` ago. They stay tracked until [`Expiry::forget`] is
+    /// called.
     pub fn due(&mut self, now: Timestamp, ttl: SignedDuration, read: impl Fn(&str) -> Option<Object>) -> Due {
         let mut due = Due { expired: Vec::new(), next: None };
         for ((revision, key), written) in &mut self.events {
@@ -76,7 +77,7 @@ impl Expiry {
     }
 }
 
-/// The newest time that an event has of itself.
+/// Returns the latest timestamp in the Event.
 fn last_write(event: &Value) -> Option<Timestamp> {
     let own = ["/metadata/creationTimestamp", "/eventTime", "/lastTimestamp", "/series/lastObservedTime"];
     let own = own.iter().map(|pointer| text(event, pointer));
@@ -115,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn events_end_an_hour_after_their_last_write_whatever_they_say() {
+    fn expires_after_last_write_despite_future_timestamps() {
         let mut expiry = Expiry::new(at(1000));
         for (revision, key) in [(1, "old"), (2, "again"), (3, "managed"), (4, "tomorrow")] {
             expiry.found(revision, key.into());
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn only_so_many_end_at_once() {
+    fn expires_in_batches() {
         let mut expiry = Expiry::new(at(0));
         (0..BATCH as u64 + 1).for_each(|revision| expiry.written(revision, "e".into(), at(0)));
         let due = expiry.due(at(3600), SignedDuration::from_secs(3600), event);

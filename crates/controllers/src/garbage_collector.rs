@@ -1,8 +1,8 @@
-//! Deletes objects whose owners are all gone; holds back owners that wait for their dependents, or let them stay.
+//! The garbage collector: deletes objects whose owners are all deleted, and implements foreground and orphan deletion.
 //! Spec: <https://kubernetes.io/docs/concepts/architecture/garbage-collection/>.
 //!
-//! A View is one revision of everything, so an owner that is not in it does not exist: there is no graph to build and
-//! nothing to ask again. An owner of a kind that is not served counts as gone only if its deletion was observed, as
+//! A view is a consistent snapshot, so an owner that is missing from it does not exist. No dependency graph or second
+//! lookup is needed. An owner of a kind that is not served counts as deleted only if its deletion was observed, as
 //! happens when a CustomResourceDefinition is deleted together with its objects.
 
 use api::{kinds::Kind, meta};
@@ -18,7 +18,7 @@ mod owner;
 
 use owner::Owners;
 
-/// The row.
+/// The garbage collector.
 pub const CONTROLLER: Controller = Controller {
     name: "garbage-collector",
     account: "generic-garbage-collector",
@@ -27,19 +27,19 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// Finalizer of an owner that goes after its dependents.
+/// The finalizer of an owner that is deleted after its dependents.
 const FOREGROUND: &str = "foregroundDeletion";
 
-/// Finalizer of an owner whose dependents stay.
+/// The finalizer of an owner whose dependents are orphaned.
 const ORPHAN: &str = "orphan";
 
-/// Start of the name of a key that stands for a UID of an object that is gone.
+/// The key prefix for the UID of a deleted object.
 const GONE: &str = "uid/";
 
-/// Dependents handled in one run; where there are more it runs again.
+/// The maximum number of dependents per run. The key is requeued if there are more.
 const DEPENDENTS: usize = 500;
 
-/// An object's key: its namespace, and its storage prefix before its name.
+/// Returns an object's key: its namespace, and its name after the kind's storage prefix.
 fn key_of(kind: &Kind, namespace: &str, name: &str) -> Option<Key> {
     let prefix = kind.storage.as_ref()?.prefix;
     Some(Key::new(if kind.namespaced { namespace } else { "" }, format!("{prefix}/{name}")))
@@ -67,7 +67,7 @@ fn keys(change: &dyn Change, keys: &mut Vec<Key>) {
     }
 }
 
-/// Whether an object's deletion has begun and this finalizer holds it.
+/// Returns whether the object is terminating and has this finalizer.
 fn waits(object: &Value, finalizer: &str) -> bool {
     meta::is_being_deleted(object) && meta::finalizers(object).any(|one| one == finalizer)
 }
@@ -98,7 +98,7 @@ fn attend(view: &dyn View, object: &Value) -> Vec<Action> {
     collect(view, object, None)
 }
 
-/// Frees the dependents of an owner, then the owner.
+/// Removes the owner's references from its dependents, then removes its finalizer.
 fn orphan(view: &dyn View, owner: &Value) -> Vec<Action> {
     let uid = meta::uid(owner);
     let dependents = view.by_owner(uid).take(DEPENDENTS);
@@ -106,7 +106,7 @@ fn orphan(view: &dyn View, owner: &Value) -> Vec<Action> {
     if freed.is_empty() { without_finalizer(view, owner, ORPHAN).into_iter().collect() } else { freed }
 }
 
-/// Deletes the dependents that hold an owner back; without such, the owner goes.
+/// Deletes the dependents that block an owner. Removes the owner's finalizer once none remain.
 fn after_dependents(view: &dyn View, owner: &Value) -> Vec<Action> {
     let uid = meta::uid(owner);
     let mut holding = view.by_owner(uid).filter(|one| owner::blocks(one, uid)).peekable();
@@ -117,13 +117,14 @@ fn after_dependents(view: &dyn View, owner: &Value) -> Vec<Action> {
     if going.is_empty() { circle::open(view, owner) } else { going }
 }
 
-/// What becomes of the first of these that are not going already.
+/// Collects one batch of the objects that are not already terminating.
 fn collect_all(view: &dyn View, objects: impl Iterator<Item = Object>, deleted: Option<&str>) -> Vec<Action> {
     let staying = objects.filter(|object| !meta::is_being_deleted(object)).take(DEPENDENTS);
     staying.flat_map(|object| collect(view, &object, deleted)).collect()
 }
 
-/// What becomes of an object, given its owners. `deleted` is the UID of an owner whose deletion was observed.
+/// Deletes an object or prunes its references, depending on its owners. `deleted` is the UID of an owner whose deletion
+/// was observed.
 fn collect(view: &dyn View, object: &Value, deleted: Option<&str>) -> Vec<Action> {
     if meta::is_being_deleted(object) || meta::owner_references(object).is_empty() {
         return Vec::new();
@@ -150,7 +151,7 @@ fn collect(view: &dyn View, object: &Value, deleted: Option<&str>) -> Vec<Action
     vec![Action::Delete { target, only: Preconditions::unchanged(object), propagation: Some(propagation) }]
 }
 
-/// As the object's finalizers ask.
+/// Returns the propagation policy that the object's finalizers imply.
 fn by_finalizers(object: &Value) -> Propagation {
     let has = |name: &str| meta::finalizers(object).any(|one| one == name);
     match (has(ORPHAN), has(FOREGROUND)) {
@@ -164,7 +165,7 @@ fn target(view: &dyn View, object: &Value) -> Option<Target> {
     Some(Target::of(owner::kind(view.catalog(), meta::api_version(object), meta::kind(object))?, object))
 }
 
-/// Takes off the owner references that are not kept; nothing if all are.
+/// Removes the owner references that `keep` rejects. Returns `None` if there are none.
 fn keep_owners(view: &dyn View, object: &Value, keep: impl Fn(&Value) -> bool) -> Option<Action> {
     let all = meta::owner_references(object);
     let kept: Vec<Value> = all.iter().filter(|reference| keep(reference)).cloned().collect();

@@ -1,8 +1,9 @@
-//! Says of Gateways of our classes, and of the routes that name them, what is served. Judged by [`routing::gateway`], which also tells the
-//! nodes. Its kinds are the user's to define; without them there is nothing to do.
-//!
-//! The judgement is kept by whoever runs this ([`View::judge`]), who asks for the key of each object about which it changes.
+//! Writes the status of Gateways of Mesh's classes and of their routes.
 //! Spec: <https://gateway-api.sigs.k8s.io/>.
+//!
+//! The status comes from [`routing::gateway`], which also computes the nodes' configuration. The runner caches that
+//! evaluation, exposes it through the [`View`], and enqueues each object whose result changes. The user installs the
+//! Gateway API CRDs; without them the controller does nothing.
 
 mod service;
 
@@ -20,7 +21,7 @@ use serde_json::Value;
 
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change, entrances};
 
-/// The row.
+/// The Gateway API controller.
 pub const CONTROLLER: Controller = Controller {
     name: "gateway",
     account: "gateway-controller",
@@ -33,10 +34,10 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// The key of all Gateways: each tells where it is reached.
+/// The key for all Gateways, used when the addresses in their status may have changed.
 const ALL: Key = Key { namespace: String::new(), name: String::new() };
 
-/// The key of an object.
+/// Returns the key of a Gateway API object.
 #[must_use]
 pub fn key(plural: &str, name: &Name) -> Key {
     Key::new(name.namespace.as_str(), format!("{plural}/{}", name.name))
@@ -46,8 +47,8 @@ fn itself(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.push(key(change.kind().plural, &Name::new(change.namespace(), change.name())));
 }
 
-/// What Gateways and routes look at of others: that they are there; labels of a namespace, certificates of a Secret, all of
-/// a Gateway's own Service.
+/// Returns what Gateways and routes depend on in another object, besides its existence: a Namespace's labels, a TLS
+/// Secret's data, or all of a Gateway's own Service.
 #[must_use]
 pub fn looked_at(object: &Value) -> (Vec<(String, String)>, Option<Value>) {
     match meta::kind(object) {
@@ -60,7 +61,7 @@ pub fn looked_at(object: &Value) -> (Vec<(String, String)>, Option<Value>) {
     }
 }
 
-/// The stored kind of the group with this plural, once it is defined.
+/// Returns the Gateway API kind with this plural, if its CRD is installed.
 fn kind(catalog: &Catalog, plural: &str) -> Option<&'static Kind> {
     catalog.group(GROUP)?;
     catalog.stored().find(|kind| kind.group == GROUP && kind.plural == plural)
@@ -79,7 +80,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let write = names.into_iter().filter_map(|(plural, name)| {
         let kind = kind(view.catalog(), plural)?;
         let mut said = judge.said(plural, view.get(kind, &name.namespace, &name.name)?, &reached)?;
-        // Experimental definitions before 1.2 have another type for it, and would refuse the whole status.
+        // Experimental CRDs before 1.2 give this field another type and would reject the whole status.
         if let Some(status) = said.status.as_object_mut().filter(|_| view.failure().is_some()) {
             status.remove("supportedFeatures");
         }
@@ -88,7 +89,8 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     Plan { actions: write.chain(keep_service(view, key)).collect(), wake_at: None }
 }
 
-/// By the state itself, not by the judgement: one that lags would cost a Gateway its address. So would a class that is made anew.
+/// Reconciles a Gateway's Service from the stored objects, not the cached evaluation. A stale evaluation or a recreated
+/// class would otherwise cost the Gateway its address.
 fn keep_service(view: &dyn View, key: &Key) -> Option<Action> {
     let (name, seen) = (key.name.strip_prefix("gateways/")?, Seen(view));
     let gateway = seen.get("gateways", &Name::new(&key.namespace, name))?;
@@ -102,12 +104,12 @@ fn written(kind: &'static Kind, said: &Said, now: Timestamp) -> Option<Action> {
     Some(Action::Update { kind, part: "status", object })
 }
 
-/// What Gateways and routes see of a state.
+/// Adapts a [`View`] to the lookups that Gateway and route evaluation needs.
 pub struct Seen<'a>(pub &'a dyn View);
 
 impl std::fmt::Debug for Seen<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Seen({})", self.0.revision())
+        write!(f, "GatewayView({})", self.0.revision())
     }
 }
 

@@ -1,8 +1,8 @@
-//! The templates that a DaemonSet or StatefulSet had, as ControllerRevisions. Main type: [`History`].
+//! The template history of a DaemonSet or StatefulSet, stored as ControllerRevisions.
 //! Spec: <https://kubernetes.io/docs/tasks/manage-daemon/rollback-daemon-set/#understanding-daemonset-revisions>.
 //!
-//! A revision holds a patch that brings its template back, which `kubectl rollout undo` sends as it is. Its name is made of
-//! the template, so that a template that comes back finds its revision, which is numbered anew.
+//! A revision holds a patch that restores its template; `kubectl rollout undo` sends it unchanged. The revision's name
+//! is derived from the template, so a rollback reuses the existing revision and renumbers it.
 
 use api::{
     kinds::{controller_revision::CONTROLLER_REVISION, workload::count},
@@ -16,27 +16,27 @@ use crate::{
     workload::{Hash, controlled, owner_reference},
 };
 
-/// Bytes of an owner's name in its revisions' names: the rest is for a dash and the hash, as upstream.
+/// The maximum length of the owner's name in a revision's name. The rest is for a dash and the hash, as upstream.
 const STEM_BYTES: usize = 223;
 
 /// The revisions of one owner, from the oldest to the newest.
 pub(crate) struct History<'a> {
     view: &'a dyn View,
     owner: &'a Value,
-    /// Label of a revision that has the hash in its name.
+    /// The label that holds a revision's hash.
     hash_label: &'static str,
     revisions: Vec<Object>,
-    /// What is to be done about them.
+    /// The pending writes to the revisions.
     pub(crate) actions: Vec<Action>,
 }
 
-/// The revision of the present template.
+/// The result of looking up the current template's revision.
 pub(crate) enum Present {
-    /// It is there.
+    /// The revision exists.
     Known(Object),
-    /// It is to be made first.
+    /// The revision must be created first.
     Missing(Box<Action>),
-    /// Its name belongs to something else: a collision is to be counted, which changes the name.
+    /// Another object has the name. Incrementing the collision count changes the name.
     Taken,
 }
 
@@ -48,7 +48,7 @@ impl<'a> History<'a> {
         Self { view, owner, hash_label, revisions, actions: Vec::new() }
     }
 
-    /// Finds the revision of the present template; one that was an earlier one becomes the newest.
+    /// Finds the current template's revision. An older revision that matches is renumbered as the newest.
     pub(crate) fn present(&mut self) -> Present {
         let data = data_of(self.owner);
         let same = |one: &Object| one.get("data") == Some(&data);
@@ -89,36 +89,35 @@ impl<'a> History<'a> {
         Present::Missing(Box::new(Action::Create { kind: &CONTROLLER_REVISION, namespace, object }))
     }
 
-    /// The revision of a name.
+    /// Returns the revision with this name.
     pub(crate) fn named(&self, name: &str) -> Option<Object> {
         self.revisions.iter().find(|one| meta::name(one) == name).cloned()
     }
 
-    /// All of them but one, from the oldest on.
+    /// Returns all revisions except the named one, oldest first.
     pub(crate) fn but<'s>(&'s self, name: &'s str) -> impl Iterator<Item = &'s Object> {
         self.revisions.iter().filter(move |one| meta::name(one) != name)
     }
 
-    /// How many the owner wants to keep beside those in use.
+    /// Returns how many unused revisions to keep.
     pub(crate) fn limit(&self) -> usize {
         usize::try_from(count(self.owner, "/spec/revisionHistoryLimit")).unwrap_or(usize::MAX)
     }
 }
 
-/// The status that counts one more name that was taken.
+/// Returns the owner's status with `collisionCount` incremented.
 pub(crate) fn collided(owner: &Value) -> Value {
     let mut status = owner.get("status").cloned().unwrap_or_else(|| json!({}));
     status["collisionCount"] = (count(owner, "/status/collisionCount") + 1).into();
     status
 }
 
-/// Drops a revision.
 pub(crate) fn drop_revision(revision: &Object) -> Action {
     let (target, only) = (Target::of(&CONTROLLER_REVISION, revision), Preconditions::uid(revision));
     Action::Delete { target, only, propagation: None }
 }
 
-/// The template that a revision holds.
+/// Returns the template stored in a revision.
 pub(crate) fn template_of(revision: &Value) -> Value {
     let mut template = revision.pointer("/data/spec/template").cloned().unwrap_or_default();
     if let Some(fields) = template.as_object_mut() {
@@ -127,7 +126,7 @@ pub(crate) fn template_of(revision: &Value) -> Value {
     template
 }
 
-/// A strategic merge patch that brings an owner's present template back.
+/// Returns a strategic merge patch that restores the owner's current template.
 fn data_of(owner: &Value) -> Value {
     let mut template = owner.pointer("/spec/template").cloned().unwrap_or_else(|| json!({}));
     template["$patch"] = "replace".into();

@@ -1,8 +1,9 @@
-//! How many pods a HorizontalPodAutoscaler wants. Main function: [`decide`]; who runs it asks for the figures ([`question`]) and keeps
-//! the [`Memory`]. Spec: <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/#algorithm-details>; words are
-//! upstream's, since people search for them.
+//! Computes a HorizontalPodAutoscaler's desired replica count.
+//! Spec: <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/#algorithm-details>.
 //!
-//! Unlike a [`crate::Controller`] it needs more than objects, and remembers. Leaves out: scaling to zero, which is off in upstream.
+//! Unlike a [`crate::Controller`], the autoscaler needs metrics and keeps state. The runner fetches the metrics, keeps
+//! the [`ScalingHistory`] and calls [`decide`]. Messages match upstream, because users search for them. Scaling to zero
+//! is not implemented; upstream disables it too.
 
 mod calculate;
 mod figures;
@@ -30,54 +31,54 @@ pub use pace::Memory;
 
 use crate::{view::Object, workload::News};
 
-/// What a decision goes by.
+/// The inputs of a scaling decision.
 #[derive(Clone, Copy, Debug)]
 pub struct Seen<'a> {
     /// The autoscaler.
     pub autoscaler: &'a Value,
     /// The `Scale` of its target.
     pub scale: &'a Value,
-    /// The pods that the scale's selector means.
+    /// The pods that match the scale's selector.
     pub pods: &'a [Object],
-    /// All autoscalers whose selectors mean any of these.
+    /// All autoscalers that select any of these pods.
     pub rivals: &'a [(String, String)],
-    /// What was told of each metric, or why nothing was; asked for where [`wants_figures`].
+    /// The response or error for each metric. Fetched only if [`needs_metrics`] returns true.
     pub answers: &'a [Result<Value, String>],
-    /// The time.
+    /// The current time.
     pub now: Timestamp,
 }
 
-/// What becomes of an autoscaler: its new status, and news of it.
+/// The result of a run: the autoscaler's new status and Events.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// Its new status.
+    /// The new status.
     pub status: Value,
     news: Vec<News>,
     now: Timestamp,
 }
 
-/// A size that is wanted.
+/// A decision to scale.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rescale {
-    /// So many pods.
+    /// The desired replica count.
     pub replicas: i64,
-    /// Why.
+    /// The reason, for the Event.
     pub reason: String,
 }
 
-/// Who tells news of autoscalers.
+/// The Event source.
 const COMPONENT: &str = "horizontal-pod-autoscaler";
 
-/// Of which kind the target is.
+/// Returns the kind of the scale target.
 ///
 /// # Errors
-/// There is none like that, or it has no size.
+/// Fails if the kind is not served or has no scale subresource.
 pub fn target(catalog: &Catalog, autoscaler: &Value) -> Result<&'static Kind, String> {
     let (version, kind) =
         (text(autoscaler, "/spec/scaleTargetRef/apiVersion"), text(autoscaler, "/spec/scaleTargetRef/kind"));
     let (group, version) = version.split_once('/').unwrap_or(("", version));
     let found = catalog.by_kind(group, version, kind);
-    // Any version does: they are views of one object.
+    // Any version works, because all versions are views of one object.
     let found = found.or_else(|| catalog.kinds().find(|one| one.group == group && one.kind == kind));
     let found = found.ok_or_else(|| match group {
         "" => format!("no matches for kind {kind:?} in group \"\""),
@@ -89,7 +90,7 @@ pub fn target(catalog: &Catalog, autoscaler: &Value) -> Result<&'static Kind, St
         .ok_or_else(|| "the server could not find the requested resource".to_owned())
 }
 
-/// Whether a decision takes figures: not where the size is out of bounds anyway, or somebody has scaled to nothing.
+/// Returns whether the decision needs metrics. It does not if the target is scaled to zero or is outside the bounds.
 #[must_use]
 pub fn wants_figures(autoscaler: &Value, scale: &Value) -> bool {
     let now = count(scale, "/spec/replicas");
@@ -100,7 +101,7 @@ fn least(autoscaler: &Value) -> i64 {
     autoscaler.pointer("/spec/minReplicas").and_then(Value::as_i64).unwrap_or(1)
 }
 
-/// Decides on a size; `None` where it stays.
+/// Returns the new replica count, or `None` if it does not change.
 pub fn decide(seen: &Seen<'_>, memory: &mut Memory, outcome: &mut Outcome) -> Option<Rescale> {
     let (one, current) = (seen.autoscaler, count(seen.scale, "/spec/replicas"));
     let (least, most) = (least(one), count(one, "/spec/maxReplicas"));
@@ -132,8 +133,8 @@ pub fn decide(seen: &Seen<'_>, memory: &mut Memory, outcome: &mut Outcome) -> Op
     wanted
 }
 
-/// By the metrics: the highest of what they ask for, at the pace that is allowed; and what is told of each. Where nothing could be found
-/// out that alone, and the former wish stands.
+/// Returns the highest proposal, limited by the scaling behavior, and the metric statuses. If no count can be computed,
+/// returns only the statuses, and the previous desired count stays.
 fn weigh(
     seen: &Seen<'_>,
     current: i64,
@@ -162,7 +163,7 @@ fn weigh(
     Ok((wanted, statuses))
 }
 
-/// The highest proposal and what is told of each metric. Where one is not known, the others may let it grow, never shrink.
+/// Returns the highest proposal and the metric statuses. If a metric fails, the others can scale up but not down.
 fn proposals(
     seen: &Seen<'_>,
     current: i64,
@@ -206,7 +207,7 @@ fn proposals(
     }
 }
 
-/// The selector of the target's pods, which must be this autoscaler's alone.
+/// Checks that the target's selector is valid and that no other autoscaler selects its pods.
 fn check_selector(seen: &Seen<'_>, outcome: &mut Outcome) -> Result<(), String> {
     let told = text(seen.scale, "/status/selector");
     let mut refuse = |event: &'static str, reason: &'static str, why: String, message: Option<&str>| {
@@ -231,20 +232,20 @@ fn check_selector(seen: &Seen<'_>, outcome: &mut Outcome) -> Result<(), String> 
 }
 
 impl Outcome {
-    /// Begins with what an autoscaler says now.
+    /// Starts from the autoscaler's current status.
     #[must_use]
     pub fn of(autoscaler: &Value, now: Timestamp) -> Self {
         Self { status: autoscaler.get("status").cloned().unwrap_or_default(), news: Vec::new(), now }
     }
 
-    /// The target has no size that could be read.
+    /// Records that the target's scale could not be read.
     pub fn no_scale(&mut self, why: &str) {
         self.news.push(News::warning("FailedGetScale", why.to_owned()));
         let message = format!("the HPA controller was unable to get the target's current scale: {why}");
         self.able("False", "FailedGetScale", message);
     }
 
-    /// The target has its new size.
+    /// Records a successful rescale.
     pub fn scaled(&mut self, to: &Rescale) {
         let Rescale { replicas, reason } = to;
         self.news.push(News::normal("SuccessfulRescale", format!("New size: {replicas}; reason: {reason}")));
@@ -253,7 +254,7 @@ impl Outcome {
         self.status["lastScaleTime"] = meta::time(self.now).into();
     }
 
-    /// The target kept its size; the former wish stands.
+    /// Records a failed rescale. The previous desired count stays.
     pub fn not_scaled(&mut self, autoscaler: &Value, to: &Rescale, why: &str) {
         let Rescale { replicas, reason } = to;
         let told = format!("New size: {replicas}; reason: {reason}; error: {why}");
@@ -263,7 +264,7 @@ impl Outcome {
         self.status["desiredReplicas"] = count(autoscaler, "/status/desiredReplicas").into();
     }
 
-    /// What people are told.
+    /// Returns the Events to record.
     pub fn events(self, autoscaler: &Value) -> impl Iterator<Item = crate::Event> {
         self.news.into_iter().map(|News { severity, reason, message }| crate::Event {
             about: autoscaler.clone(),

@@ -1,6 +1,8 @@
-//! Says of Ingresses of our class where they are reached: at every node that serves. Tells their authors what of them is not served.
-//! What they say is read by [`routing::ingress`]; the nodes carry it out.
+//! Publishes the addresses of all serving nodes in the status of Mesh's Ingresses, and reports unsupported parts as
+//! Events.
 //! Spec: <https://kubernetes.io/docs/concepts/services-networking/ingress/>.
+//!
+//! [`routing::ingress`] parses the Ingresses, and the nodes serve them.
 
 use api::{
     kinds::{
@@ -20,7 +22,7 @@ use crate::{
     Action, Controller, Event, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change, entrances,
 };
 
-/// The row.
+/// The Ingress controller.
 pub const CONTROLLER: Controller = Controller {
     name: "ingress",
     account: "ingress-controller",
@@ -34,7 +36,7 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// The key of all Ingresses.
+/// The key for all Ingresses.
 const ALL: Key = Key { namespace: String::new(), name: String::new() };
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
@@ -49,7 +51,8 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     Plan { actions, wake_at: None }
 }
 
-/// Its status, and what its author has to know: with each look at it alone (`tell`), so that it does not expire while it holds.
+/// Updates an Ingress's status and records warnings. Warnings are repeated whenever the Ingress's own key runs
+/// (`warn`), so that they do not expire while they apply.
 fn settle(view: &dyn View, object: &Value, entrances: &[Entrance], tell: bool) -> Vec<Action> {
     let class = view.get(&INGRESS_CLASS, "", ingress::class(object));
     let ours = class.is_some_and(|class| text(&class, "/spec/controller") == ingress::CONTROLLER);
@@ -80,7 +83,7 @@ fn settle(view: &dyn View, object: &Value, entrances: &[Entrance], tell: bool) -
     write.into_iter().chain(refused).chain(partial).chain(ignored).chain(taken).collect()
 }
 
-/// How its status has an address; none where no request for it comes.
+/// Returns the status entry for an address, or `None` if Services occupy both ports.
 fn point(entrance: &Entrance) -> Option<Value> {
     let open = ingress::PORTS.map(|port| entrance.is_open(port));
     let port = |(port, open): (u16, bool)| match open {
@@ -96,7 +99,7 @@ fn point(entrance: &Entrance) -> Option<Value> {
     }
 }
 
-/// What is told of a port that a Service has.
+/// The status error for a port that a Service occupies.
 const TAKEN: &str = "mesh.dev/PortOfService";
 
 fn told(object: &Value, reason: &'static str, message: String) -> Action {
@@ -136,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ingress_is_reached_at_every_node_that_serves() {
+    fn publishes_every_serving_node() {
         let written =
             r#"patch ingresses d/web {"status":{"loadBalancer":{"ingress":[{"ip":"10.0.0.1"},{"ip":"192.0.2.2"}]}}}"#;
         for key in [Key::new("d", "web"), ALL] {
@@ -146,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_has_its_ports_of_the_nodes() {
+    fn reports_ports_taken_by_services() {
         let points = json!([{ "ip": "10.0.0.1", "ipMode": "VIP" }]);
         let service = |ports: Value| json!({ "spec": { "type": "LoadBalancer", "ports": ports }, "status": { "loadBalancer": { "ingress": points } } });
         let one = service(json!([{ "port": 80, "protocol": "TCP" }, { "port": 443, "protocol": "UDP" }]));
@@ -167,10 +170,10 @@ mod tests {
     }
 
     #[test]
-    fn authors_are_told_what_is_not_served() {
+    fn warns_about_unsupported_parts() {
         let key = Key::new("d", "web");
         let guarded = world(json!({ "nginx.ingress.kubernetes.io/auth-url": "http://a" }), "mesh");
-        let [told] = &guarded.told(&CONTROLLER, &key)[..] else { panic!("one action") };
+        let [told] = &guarded.told(&CONTROLLER, &key)[..] else { panic!("expected one action") };
         assert!(
             told.starts_with("event Refused: not served: annotation nginx.ingress.kubernetes.io/auth-url"),
             "{told}"
@@ -199,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn only_where_a_node_is_reached_matters_of_it() {
+    fn only_address_changes_of_nodes_enqueue() {
         let keys = |old: &str, new: &str| {
             let node = |ready| Some(node(ready, json!([{ "type": "InternalIP", "address": "10.0.0.1" }])));
             World::keys(&CONTROLLER, &NODE, "", "a", node(old), node(new))

@@ -1,13 +1,13 @@
-//! Job: pods that run until enough of them have succeeded, or too many failed.
+//! The Job controller: runs pods until enough have succeeded or too many have failed.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/job/>.
 //!
-//! How an end is counted once, whoever dies when (`tracking`): a pod is kept by a finalizer until its UID (or its index)
-//! is in the status; once the finalizer is off, and only then, the UID is taken out and the number goes up by one, in one
-//! write. Each step follows from what is stored, so that any leader goes on where another was stopped. In the same way
-//! a Job is said to be about to end before its pods are let go, and to have ended once they are gone.
+//! Each finished pod is counted exactly once, even across crashes (`tracking`). A finalizer holds the pod until its UID
+//! or index is in the status. Only after the finalizer is removed does a single write drop the UID and increment the
+//! counter. Every step depends only on stored state, so a new leader can resume at any point. Likewise, a Job gets its
+//! interim condition before its pods are released, and its terminal condition once they are gone.
 //!
-//! Its parts: `seen` (what is there), `verdict` (whether it ends), `policy` (of failures), `backoff`, `pods` (made and
-//! deleted), `tracking` (counted and let go). Leaves out Jobs that another controller manages.
+//! The other submodules are `state` (the Job and its pods), `verdict` (whether it has finished), `policy` (failure and
+//! success policies), `backoff` and `pods` (creation and deletion). Jobs managed by another controller are ignored.
 
 use api::{
     kinds::{
@@ -38,7 +38,7 @@ mod verdict;
 
 use seen::Seen;
 
-/// The row.
+/// The Job controller.
 pub const CONTROLLER: Controller = Controller {
     name: NAME,
     account: NAME,
@@ -49,13 +49,13 @@ pub const CONTROLLER: Controller = Controller {
 
 const NAME: &str = "job-controller";
 
-/// Start of the name of a key that stands for a pod which may have lost its Job; no object's name has it.
+/// The key prefix for a pod that may be orphaned. No object name can start with it.
 const ORPHAN: &str = "orphan/";
 
-/// Pods let go, taken in or deleted in one run at most.
+/// The maximum number of pods released, adopted or deleted per run.
 const BURST: usize = 500;
 
-/// A Job; and, once it is gone, the pods that wait for it to count them.
+/// Enqueues the Job. If it was removed, also enqueues its pods that still have the tracking finalizer.
 fn of_jobs(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.push(Key::new(change.namespace(), change.name()));
     if let Some(old) = change.before().filter(|_| change.removed()) {
@@ -64,7 +64,7 @@ fn of_jobs(change: &dyn Change, keys: &mut Vec<Key>) {
     }
 }
 
-/// The Jobs that control a pod or did; and a pod that may be nobody's.
+/// Enqueues the pod's old and new Job, and the pod itself if it may be orphaned.
 fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
     let (old, new) = (change.before(), change.after());
     for pod in [&old, &new].into_iter().flatten() {
@@ -83,7 +83,7 @@ fn orphan_key(namespace: &str, name: &str) -> Key {
     Key::new(namespace, format!("{ORPHAN}{name}"))
 }
 
-/// The Job that controls a pod.
+/// Returns the pod's controller reference if it is a Job.
 fn owner(pod: &Value) -> Option<&Value> {
     let is_job = |owner: &&Value| text(owner, "/kind") == JOB.kind && text(owner, "/apiVersion") == JOB.api_version();
     meta::controller_of(pod).filter(is_job)
@@ -93,12 +93,12 @@ fn is_of(pod: &Value, uid: &str) -> bool {
     owner(pod).is_some_and(|owner| text(owner, "/uid") == uid)
 }
 
-/// Whether the end of a pod waits to be counted.
+/// Returns whether the pod has the tracking finalizer.
 fn is_tracked(pod: &Value) -> bool {
     meta::finalizers(pod).any(|one| one == TRACKING)
 }
 
-/// Whether another controller looks after it.
+/// Returns whether another controller manages the Job.
 fn is_foreign(job: &Value) -> bool {
     let manager = text(job, "/spec/managedBy");
     !manager.is_empty() && manager != MANAGER
@@ -113,7 +113,8 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     job.map(|job| attend(view, &job, now)).unwrap_or_default()
 }
 
-/// A pod whose Job is gone or has ended is let go; one that is nobody's may be somebody's.
+/// Removes the finalizer of a pod whose Job is deleted or finished. Lets a matching Job adopt a pod without a
+/// controller.
 fn place(view: &dyn View, pod: &Value) -> Option<Action> {
     let namespace = meta::namespace(pod);
     let Some(controller) = meta::controller_of(pod) else {
@@ -129,12 +130,12 @@ fn place(view: &dyn View, pod: &Value) -> Option<Action> {
     }
 }
 
-/// Whether a Job selects a pod and may have it.
+/// Returns whether the Job selects the pod and can adopt it.
 fn wants(job: &Value, pod: &Value) -> bool {
     !meta::is_being_deleted(job) && selector(job).matches(&labels(pod))
 }
 
-/// Adopts a pod, and keeps it until its end is counted.
+/// Adopts a pod and adds the tracking finalizer.
 fn take_in(pod: &Value, job: &Value) -> Action {
     let mut action = adopt(&POD, pod, job);
     if let Action::Patch { patch: Patch::Merge(patch), .. } = &mut action {
@@ -144,7 +145,7 @@ fn take_in(pod: &Value, job: &Value) -> Action {
     action
 }
 
-/// Takes the finalizer off.
+/// Removes the tracking finalizer.
 fn let_go(pod: &Value) -> Action {
     let others: Vec<Value> = meta::finalizers(pod).filter(|one| *one != TRACKING).map(Value::from).collect();
     let others = if others.is_empty() { Value::Null } else { others.into() };
@@ -152,12 +153,12 @@ fn let_go(pod: &Value) -> Action {
     Action::Patch { target: Target::of(&POD, pod), part: "", patch, only: Preconditions::unchanged(pod) }
 }
 
-/// Whose pods are: what has to be done about it comes before all else.
+/// Adopts and releases pods. These actions must complete before any others.
 fn claim(view: &dyn View, job: &Value, all: &[Object]) -> Vec<Action> {
     let (going, wanted) = (meta::is_being_deleted(job), selector(job));
     let strangers = all.iter().filter(|pod| !going && !wanted.matches(&labels(pod)));
     let mut actions: Vec<Action> = strangers.map(|pod| release(&POD, pod, job)).collect();
-    // A Job that was looked at before has its number of ready pods.
+    // `status.ready` is set once a Job has been reconciled, so this scan runs only for new Jobs.
     if !going && job.pointer("/status/ready").is_none() {
         let free = |pod: &Object| meta::controller_of(pod).is_none() && !meta::is_being_deleted(pod);
         let mine = |pod: &Object| free(pod) && wanted.matches(&labels(pod));

@@ -1,17 +1,17 @@
-//! What should be: deciders that compare objects and say what to change. Main types: [`Controller`] and [`CONTROLLERS`].
+//! The built-in controllers: reconcilers that compare objects and return the changes to make.
 //! Spec: <https://kubernetes.io/docs/concepts/architecture/controller/>.
 //!
-//! Pure: a decider sees a [`View`] at one revision, a [`Key`] and a time, and returns a [`Plan`]. Who runs it keeps this
-//! contract:
-//! - a key runs again only on a View at or after the last write made for it, so that a decider never repeats itself
-//!   because it reads the past;
-//! - a write with an unknown outcome is settled before the key runs again;
-//! - all writes are fenced by the leadership term, and a new leader starts only once it has seen all that was
-//!   acknowledged before; beside what changes, it asks for every key there is;
-//! - a key that panics a decider three times is set aside.
+//! A reconciler is a pure function. It takes a [`View`] at one revision, a [`Key`] and a time, and returns a [`Plan`].
+//! The runner guarantees that:
+//! - a key runs again only on a view that includes the last write made for it, so stale reads never repeat an action;
+//! - a write with an unknown outcome is resolved before the key runs again;
+//! - all writes are fenced by the leadership term, and a new leader starts only after it has seen every acknowledged
+//!   write;
+//! - a new leader reconciles every key, not only the changed ones;
+//! - a key that panics a reconciler three times is quarantined.
 //!
-//! In return a decider is level-triggered: any key at any time, any number of times, nothing remembered in between.
-//! A new controller is one file and one row.
+//! In return, reconcilers are level-triggered and stateless: any key can run at any time, any number of times.
+//! To add a controller, add one file and one entry in [`CONTROLLERS`].
 
 pub mod api_registration;
 pub mod attach_detach;
@@ -65,41 +65,42 @@ pub use change::{Change, Kinds, Watch};
 pub use plan::{Action, Event, Patch, Plan, Preconditions, Propagation, Target};
 pub use view::{Cluster, Object, View};
 
-/// Field manager of what controllers write, as clients know it.
+/// The field manager for controller writes. Matches upstream, because clients expect it.
 pub const MANAGER: &str = "kube-controller-manager";
 
-/// What a decider is asked about, as its controller understands it; mostly an object's namespace and name.
+/// A work queue key. Each controller defines its meaning; usually it is an object's namespace and name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
-    /// Namespace; empty for what is cluster-wide.
+    /// The namespace, or empty for cluster-scoped objects.
     pub namespace: String,
-    /// Name within it; controllers of many kinds say the kind here too.
+    /// The name. Controllers that handle several kinds also encode the kind here.
     pub name: String,
 }
 
 impl Key {
-    /// A key.
+    /// Creates a key.
     pub fn new(namespace: impl Into<String>, name: impl Into<String>) -> Self {
         Self { namespace: namespace.into(), name: name.into() }
     }
 }
 
-/// One controller.
+/// A controller's registration: its identity, watches and reconcile function.
 #[derive(Debug)]
 pub struct Controller {
-    /// Name, in logs and observations.
+    /// The name used in logs and observations.
     pub name: &'static str,
-    /// The ServiceAccount of kube-system as which it acts; `auth::bootstrap` has its role.
+    /// The ServiceAccount in kube-system that the controller acts as. Its role is in `auth::bootstrap`.
     pub account: &'static str,
-    /// What wakes it. A resync calls these for every object there is, as if it had just been created.
+    /// The watches that enqueue keys. A resync calls them for every object, as if it had just been created.
     pub watches: &'static [Watch],
-    /// What facts about the cluster wake, when they change: [`change::no_facts`] for nothing.
+    /// Enqueues keys when the cluster state changes. Use [`change::ignore_cluster`] if the controller does not depend
+    /// on it.
     pub facts: fn(&Cluster, &mut Vec<Key>),
-    /// Decides what is missing for one key.
+    /// Returns the changes needed for one key.
     pub reconcile: fn(&dyn View, &Key, Timestamp) -> Plan,
 }
 
-/// Every controller.
+/// All built-in controllers.
 pub const CONTROLLERS: &[Controller] = &[
     api_registration::CONTROLLER,
     attach_detach::CONTROLLER,
@@ -140,8 +141,8 @@ pub const CONTROLLERS: &[Controller] = &[
     ttl_after_finished::CONTROLLER,
 ];
 
-/// Those with a key for each workload or node, whose decisions share nothing but what their writes are conditional on. Upstream gives them several
-/// workers, too.
+/// Controllers with one key per workload or node, whose keys interact only through write preconditions. Upstream also
+/// runs them with several workers.
 const INDEPENDENT: &[Controller] = &[
     deployment::CONTROLLER,
     endpoint_slice::CONTROLLER,
@@ -153,7 +154,7 @@ const INDEPENDENT: &[Controller] = &[
 ];
 
 impl Controller {
-    /// Whether several of its keys may be worked on at a time.
+    /// Returns whether several keys can be reconciled concurrently.
     #[must_use]
     pub fn has_independent_keys(&self) -> bool {
         INDEPENDENT.iter().any(|one| one.name == self.name)

@@ -1,8 +1,9 @@
-//! Gives Services of type LoadBalancer addresses that work: from the pools that an operator sets, or else the nodes' own. The data
-//! plane serves them, and announces those of pools. Spec: <https://kubernetes.io/docs/concepts/services-networking/service/#loadbalancer>.
+//! Assigns addresses to LoadBalancer Services, from configured pools or else from the nodes' own addresses. The data
+//! plane serves them and announces pool addresses.
+//! Spec: <https://kubernetes.io/docs/concepts/services-networking/service/#loadbalancer>.
 //!
-//! One key decides about all Services: it runs again only on a state that has all it wrote before, so that no address is given
-//! twice. Classes of others, and what other balancers wrote, are left alone.
+//! One key handles all Services. It runs again only on a view that includes its earlier writes, so no address is
+//! assigned twice. Services of other classes and addresses written by other load balancers are left alone.
 
 mod assign;
 mod nodes;
@@ -37,7 +38,7 @@ use crate::{
     Action, Change, Controller, Event, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, view::Object,
 };
 
-/// The row.
+/// The load balancer controller.
 pub const CONTROLLER: Controller = Controller {
     name: "service-lb-controller",
     account: "service-controller",
@@ -51,21 +52,21 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// Where the settings are.
+/// The namespace of the settings ConfigMap.
 const NAMESPACE: &str = "kube-system";
 
-/// Says why a Service has no address yet; gone once it has one.
+/// The condition that explains why a Service has no address. It is removed once the Service has one.
 const READY: &str = "mesh.dev/LoadBalancerReady";
 
-/// Services written in one run: a run must end in time.
+/// The maximum number of Services written per run, to keep runs short.
 const PER_RUN: usize = 256;
 
-/// The key of all addresses. No Service is without a namespace.
+/// The key for address assignment. It cannot collide with a Service's key, which has a namespace.
 fn addresses() -> Key {
     Key::new("", "addresses")
 }
 
-/// The key of what is told about the settings.
+/// The key for reporting invalid settings.
 fn told_settings() -> Key {
     Key::new("", "settings")
 }
@@ -89,7 +90,7 @@ fn annotations(service: &Value) -> Vec<(String, String)> {
     meta::annotations(service).map(|(name, text)| (name.to_owned(), text.to_owned())).collect()
 }
 
-/// Endpoints matter to Services that only nodes with some serve.
+/// Endpoint changes affect only Services with `externalTrafficPolicy: Local`.
 fn of_slice(change: &dyn Change, keys: &mut Vec<Key>) {
     let (before, after) = (change.before(), change.after());
     let ready = |slice: &Option<Object>| {
@@ -137,7 +138,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     Plan { actions: actions.into_iter().flatten().collect(), wake_at: more.then_some(now) }
 }
 
-/// What is to be written, by Service.
+/// Returns the writes, grouped by Service.
 fn changes(view: &dyn View, settings: &Settings, now: Timestamp) -> Vec<Vec<Action>> {
     let services = view.selected(&SERVICE, "spec.type", "LoadBalancer");
     if services.is_empty() {
@@ -186,7 +187,7 @@ fn give(service: &Value, addresses: &[IpAddr]) -> Vec<Action> {
     begin.into_iter().chain([write.then(end)]).collect()
 }
 
-/// Tells why it waits, in an event only when that is news.
+/// Records why a Service has no address. Emits an Event only if the status changed.
 fn refuse(service: &Value, refusal: &Refusal, now: Timestamp) -> Vec<Action> {
     let mut status = service["status"].clone();
     status["loadBalancer"] = json!({});
@@ -198,7 +199,7 @@ fn refuse(service: &Value, refusal: &Refusal, now: Timestamp) -> Vec<Action> {
     vec![write.then(event(service, "Warning", "SyncLoadBalancerFailed", words))]
 }
 
-/// Takes back what was given: others are to give addresses.
+/// Removes the assigned addresses, so that another load balancer can take over.
 fn withdraw(service: &Value) -> Vec<Action> {
     let mut status = service["status"].clone();
     status["loadBalancer"] = json!({});
@@ -213,7 +214,7 @@ fn withdraw(service: &Value) -> Vec<Action> {
     .collect()
 }
 
-/// Lets a Service go that has no load balancer any more.
+/// Removes the finalizer of a Service that no longer needs a load balancer.
 fn clean_up(view: &dyn View, key: &Key) -> Vec<Action> {
     let service = view.get(&SERVICE, &key.namespace, &key.name).filter(|service| own::waits_for_cleanup(service));
     let Some(service) = service else { return Vec::new() };
@@ -224,13 +225,13 @@ fn clean_up(view: &dyn View, key: &Key) -> Vec<Action> {
     write(&service, &status, &left).map(|write| vec![begin, write.then(end)]).unwrap_or_default()
 }
 
-/// Writes status and finalizers at once; `None` where they are so already.
+/// Writes the status and finalizers together. Returns `None` if neither changed.
 fn write(service: &Value, status: &Value, finalizers: &[&str]) -> Option<Action> {
     let same = service["status"] == *status && meta::finalizers(service).eq(finalizers.iter().copied());
     (!same).then(|| Action::Patch {
         target: Target::of(&SERVICE, service),
         part: "status",
-        // A list is written whole, and nothing means that there is none.
+        // A merge patch replaces a list as a whole, and null removes it.
         patch: Patch::Merge(json!({
             "metadata": { "finalizers": finalizers },
             "status": {

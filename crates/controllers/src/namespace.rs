@@ -1,6 +1,7 @@
-//! Empties a namespace that is being deleted, says what is in the way, and lets it go once nothing is. Pods go before all that
-//! they may still need: policies, secrets, volumes.
+//! Deletes the contents of a terminating namespace, reports what remains, and finalizes it once it is empty.
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/namespace-v1/#NamespaceStatus>.
+//!
+//! Pods are deleted first, before the policies, Secrets and volumes that they may still need.
 
 use api::{
     kinds::{
@@ -19,7 +20,7 @@ mod conditions;
 
 use conditions::Left;
 
-/// The row.
+/// The namespace controller.
 pub const CONTROLLER: Controller = Controller {
     name: "namespace",
     account: "namespace-controller",
@@ -31,10 +32,10 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// Objects deleted in one run, so that none lasts long; their going causes the next.
+/// The maximum number of deletions per run, to keep runs short. The deletions trigger the next run.
 const DELETES: usize = 500;
 
-/// A dying namespace takes in nothing new, so only what goes is news.
+/// A terminating namespace accepts no new objects, so only removals matter.
 fn emptier(change: &dyn Change, keys: &mut Vec<Key>) {
     if change.removed() {
         keys.push(Key::new("", change.namespace()));
@@ -52,7 +53,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     Plan { actions, wake_at: None }
 }
 
-/// What is to be deleted, and what will stay for a while although it is.
+/// Returns the deletions, and the objects that will remain for a while after deletion.
 fn contents(view: &dyn View, namespace: &str) -> (Vec<Action>, Left) {
     let (mut deletes, mut left) = (Vec::new(), Left::default());
     let has_pods = view.list(&POD, namespace).next().is_some();
@@ -74,7 +75,7 @@ fn contents(view: &dyn View, namespace: &str) -> (Vec<Action>, Left) {
     (deletes, left)
 }
 
-/// Takes our finalizer off, if it is on.
+/// Removes this controller's finalizer, if present.
 fn let_go(namespace: &Value) -> Option<Action> {
     let finalizers = items(namespace, "/spec/finalizers");
     let others: Vec<Value> = finalizers.iter().filter(|one| *one != FINALIZER).cloned().collect();
@@ -86,7 +87,7 @@ fn let_go(namespace: &Value) -> Option<Action> {
     Some(Action::Update { kind: &NAMESPACE, part: "finalize", object })
 }
 
-/// Says in the status what is in the way, if anything is or was.
+/// Updates the status conditions if anything blocks or has blocked the deletion.
 fn told(namespace: &Value, left: &Left, now: Timestamp) -> Option<Action> {
     if left.is_empty() && items(namespace, "/status/conditions").is_empty() {
         return None;
@@ -115,14 +116,14 @@ mod tests {
     }
 
     #[test]
-    fn a_live_namespace_is_left_alone() {
+    fn ignores_active_namespace() {
         let full = World::default().with(&NAMESPACE, "", "a", json!({})).with(&SECRET, "a", "s", json!({}));
         check(&full, &[]);
         check(&World::default().with(&SECRET, "a", "s", json!({})), &[]);
     }
 
     #[test]
-    fn a_dying_namespace_is_emptied_and_then_let_go() {
+    fn empties_and_finalizes_terminating_namespace() {
         let ours = json!([FINALIZER]);
         let full = world(&ours).with(&SECRET, "a", "s", json!({})).with(&CONFIG_MAP, "a", "c", json!({})).with(
             &SECRET,
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_go_first() {
+    fn deletes_pods_first() {
         let full = |pod| world(&json!([])).with(&SECRET, "a", "s", json!({})).with(&POD, "a", "p", pod);
         check(&full(json!({})), &["delete pods a/p Background"]);
         check(&full(dying(&[])), &["update namespaces/status a"]);
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_the_way_is_told_once() {
+    fn reports_remaining_content_once() {
         let stuck = || dying(&["example.com/f"]);
         let ours = json!([FINALIZER]);
         let first = world(&ours).with(&CONFIG_MAP, "a", "c", stuck());
@@ -162,14 +163,14 @@ mod tests {
     }
 
     #[test]
-    fn one_run_deletes_no_more_than_its_share() {
+    fn limits_deletions_per_run() {
         let many = 0..DELETES + 10;
         let full = many.fold(world(&json!([])), |world, at| world.with(&SECRET, "a", &format!("s{at}"), json!({})));
         assert_eq!(full.told(&CONTROLLER, &Key::new("", "a")).len(), DELETES);
     }
 
     #[test]
-    fn only_what_goes_wakes_its_namespace() {
+    fn only_removals_enqueue_namespace() {
         let keys = |old, new| World::keys(&CONTROLLER, &SECRET, "a", "s", old, new);
         assert_eq!(keys(Some(json!({})), None), [Key::new("", "a")]);
         assert_eq!(keys(None, Some(json!({}))), []);

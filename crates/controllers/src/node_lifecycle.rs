@@ -1,11 +1,11 @@
-//! Says of a node that is not heard that nothing is known of it, taints nodes by their conditions, and forgets nodes of
+//! Sets the conditions of unreachable nodes to Unknown, taints nodes by their conditions, and deletes the Nodes of
 //! former members.
 //! Spec: <https://kubernetes.io/docs/concepts/architecture/nodes/#node-controller>,
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/#taint-based-evictions>.
 //!
-//! A node is alive if it is a member that is heard, or, as for a virtual kubelet, if its Lease is fresh. One whose control
-//! process alone is silent is not ready, but its pods serve on and are left in peace as long as those of a node that says
-//! itself that it is not ready. Leaves out eviction ([`crate::taint_eviction`]).
+//! A node is alive if it is a reachable member or, like a virtual kubelet, has a fresh Lease. If only its control
+//! process is down, the node is not ready, but its pods keep serving and get the same toleration as on a node that
+//! reports NotReady. Eviction is in [`crate::taint_eviction`].
 
 mod conditions;
 mod taints;
@@ -27,7 +27,7 @@ use crate::{
     view::Silence, workload::News,
 };
 
-/// The row.
+/// The node lifecycle controller.
 pub const CONTROLLER: Controller = Controller {
     name: "node-lifecycle",
     account: "node-controller",
@@ -39,24 +39,25 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// Silence before a member counts as not there. Gossip takes about two seconds to notice; together under 5 s.
+/// How long a member must be unreachable to count as down. Gossip takes about two seconds to notice, so the total is
+/// under 5 s.
 const SILENCE: SignedDuration = SignedDuration::from_secs(2);
 
-/// Age of a Lease before a node that is no member counts as not there: upstream's node-monitor-grace-period, rounded up.
+/// The Lease age at which a non-member node counts as down: upstream's node-monitor-grace-period, rounded up.
 const LEASE_GRACE: SignedDuration = SignedDuration::from_secs(50);
 
-/// How far back a taint for silence is dated at most: what it takes to notice and to write it. A node that was silent for
-/// longer was reachable until now, and its pods have all of their time.
+/// The most that a taint is backdated: the time to detect an outage and write the taint. If the outage is older, the
+/// data plane was reachable until now, so pods get their full toleration.
 const NOTICED_WITHIN: SignedDuration = SignedDuration::from_secs(5);
 
-/// Where nodes' Leases are.
+/// The namespace of node Leases.
 const LEASES: &str = "kube-node-lease";
 
 fn facts(cluster: &Cluster, keys: &mut Vec<Key>) {
     keys.extend(cluster.members.iter().map(|member| Key::new("", &member.name)));
 }
 
-/// A Lease renewed wakes its node only where that is said to be gone; it looks again by itself otherwise.
+/// Enqueues a Lease's node. This matters only for a node that is marked down; otherwise a timer rechecks it.
 fn leases(change: &dyn Change, keys: &mut Vec<Key>) {
     if change.namespace() == LEASES {
         keys.push(Key::new("", change.name()));
@@ -82,7 +83,8 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
         actions.push(patched(&node, "status", patch));
         actions.push(told(&node));
     } else if let Some(wanted) = taints::wanted(&node, reachable, dated(silence, now)) {
-        // The other of two writes to one object would meet a changed one: conditions first, taints in the run they cause.
+        // Two writes to one object would conflict. Write the conditions first, and the taints in the run that this
+        // triggers.
         actions.push(patched(&node, "", Patch::Merge(json!({ "spec": { "taints": wanted } }))));
     }
     if silent && !reachable {
@@ -91,23 +93,23 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     Plan { actions, wake_at }
 }
 
-/// Whether the node's member has left or was removed.
+/// Returns whether the node's member has left or was removed.
 fn is_former(cluster: &Cluster, node: &Value) -> bool {
     let id = meta::annotation(node, MEMBER_ID);
     id.is_some_and(|id| !cluster.members.is_empty() && !cluster.members.iter().any(|member| member.id == id))
 }
 
-/// From when on the node counts as not there; `None` while it is heard.
+/// Returns when the node counts as down, or `None` while it is reachable.
 fn silent_at(view: &dyn View, node: &Value) -> Option<Timestamp> {
     if let Some(member) = view.cluster().member(meta::name(node)) {
         return member.silent.map(|silence| after(silence.since, SILENCE));
     }
     let lease = view.get(&LEASE, LEASES, meta::name(node))?;
-    // A fresh one is looked at again when it is due to be stale.
+    // A fresh Lease is checked again when it would expire.
     meta::parse_time(text(&lease, "/spec/renewTime")).map(|renewed| after(renewed, LEASE_GRACE))
 }
 
-/// The time of a new taint: of a silent node, when it fell silent.
+/// Returns `timeAdded` for a new taint. For an unreachable node, this is the start of the outage.
 fn dated(silence: Option<Silence>, now: Timestamp) -> Timestamp {
     silence.map_or(now, |silence| silence.since.clamp(after(now, -NOTICED_WITHIN), now))
 }
@@ -125,7 +127,7 @@ fn told(node: &Value) -> Action {
     News::normal("NodeNotReady", message).tell(node, "node-controller")
 }
 
-/// A pod nobody can vouch for serves no traffic; its kubelet says otherwise when it is back.
+/// Marks a pod on an unreachable node as not ready, so it gets no traffic. The kubelet reverts this when it returns.
 fn not_ready(pod: &Value, now: Timestamp) -> Option<Action> {
     let conditions = conditions::not_ready(pod, now)?;
     let patch = Patch::Merge(json!({ "status": { "conditions": conditions } }));

@@ -1,11 +1,12 @@
-//! PersistentVolume and PersistentVolumeClaim: brings the two together, has volumes made that are missing, and removes those
-//! that nobody claims any more. Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#lifecycle-of-a-volume-and-claim>.
+//! Binds PersistentVolumeClaims to PersistentVolumes, provisions missing volumes and reclaims released ones.
+//! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#lifecycle-of-a-volume-and-claim>.
 //!
-//! A binding is written on both sides, the volume's first (`bind`); one that is half done is completed by whoever looks
-//! next, whether its volume was chosen here, by the scheduler or by a person. Of a claim decide `claims`, of a volume
-//! `volumes`; `provision` finds who makes what is missing, and `local` does where it is ours to. Volumes for a claim, free
-//! ones of a class and claims that wait for either are found by indexes. Leaves out: volumes that grow, migration of
-//! drivers that were part of Kubernetes.
+//! A binding is written to both objects, the volume first (`bind`). The next run completes a partial binding, whether
+//! this controller, the scheduler or a user chose the volume. `claims` and `volumes` reconcile the two kinds.
+//! `provision` selects the provisioner, and `local` is the built-in one. Indexes find a claim's volumes, a class's free
+//! volumes and the pending claims.
+//!
+//! Volume expansion and in-tree driver migration are not implemented here.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +42,7 @@ mod reclaim;
 mod tests;
 mod volumes;
 
-/// The row.
+/// The PersistentVolume controller.
 pub const CONTROLLER: Controller = Controller {
     name: COMPONENT,
     account: "persistent-volume-binder",
@@ -55,21 +56,21 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// Its name, in events too.
+/// The controller's name, also used as the Event source.
 const COMPONENT: &str = "persistentvolume-controller";
 
-/// Actions of one run over claims that wait for the same; where there are more it runs again.
+/// The maximum number of actions per run over pending claims. The key is requeued if there are more.
 const BURST: usize = 500;
 
-/// Time after which a volume that could not be made is tried again: nothing tells of what stood in its way.
+/// The retry delay after provisioning fails. No watch reports when the cause is fixed.
 const PAUSE: SignedDuration = SignedDuration::from_secs(15);
 
-/// The key of the claims that wait for a volume of a class.
+/// Returns the key for the claims that wait for a volume of this class.
 fn class_key(class: &str) -> Key {
     Key::new("", format!("class/{class}"))
 }
 
-/// A volume concerns itself, the claims it is or was for, those that name it, and while it is free those of its class.
+/// Enqueues the volume, its old and new claim, the claims that name it and, if it is free, the claims of its class.
 fn of_volume(change: &dyn Change, keys: &mut Vec<Key>) {
     let (old, new) = (change.before(), change.after());
     keys.push(Key::new("", change.name()));
@@ -79,7 +80,7 @@ fn of_volume(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.extend(new.iter().filter_map(|volume| free_of(volume)).map(class_key));
 }
 
-/// A claim concerns itself and the volumes that it has or had.
+/// Enqueues the claim and its old and new volume.
 fn of_claim(change: &dyn Change, keys: &mut Vec<Key>) {
     let (old, new) = (change.before(), change.after());
     change::itself(change, keys);
@@ -87,7 +88,7 @@ fn of_claim(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.extend(volumes.filter(|name| !name.is_empty()).map(|name| Key::new("", name)));
 }
 
-/// A class concerns the claims that wait for one of its volumes, and as the default one those of none.
+/// Enqueues the class's pending claims. A default class also enqueues claims without a class.
 fn of_class(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.push(class_key(change.name()));
     if change.after().is_some_and(|class| is_default(&class)) {
@@ -95,11 +96,11 @@ fn of_class(change: &dyn Change, keys: &mut Vec<Key>) {
     }
 }
 
-/// One look at the cluster.
+/// The state of one reconciliation.
 struct Run<'a> {
     view: &'a dyn View,
     now: Timestamp,
-    /// Names of the free volumes that went to a claim in this run.
+    /// The names of the free volumes that this run has bound.
     taken: BTreeSet<String>,
 }
 
@@ -117,7 +118,8 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 }
 
 impl Run<'_> {
-    /// Looks after the claims that wait for this, those first that wait for longest. They have their news already.
+    /// Reconciles the claims that wait for a volume or class, oldest first. Drops their Events, which were already
+    /// recorded.
     fn waiting(&mut self, wanted: &str) -> Plan {
         let mut claims: Vec<Object> = self.view.by_index(&PERSISTENT_VOLUME_CLAIM, WANTS, wanted).collect();
         claims.sort_by_cached_key(|claim| meta::creation_timestamp(claim).to_owned());
@@ -146,7 +148,7 @@ fn warning(about: &Value, reason: &'static str, message: impl Into<String>) -> A
     News::warning(reason, message.into()).tell(about, COMPONENT)
 }
 
-/// A claim that waits, and why.
+/// Sets a claim to Pending and records an Event with the reason.
 fn pending(claim: &Value, news: Action) -> Vec<Action> {
     bind::claim_phase(claim, "Pending", None).into_iter().chain([news]).collect()
 }

@@ -1,152 +1,151 @@
-//! What deciders want done. Main type: [`Plan`].
+//! The actions that reconcilers return.
 
 use api::{kinds::Kind, meta};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-/// What to do for a key now, and when to look at it again.
+/// The actions for a key, and when to reconcile it again.
 ///
-/// The actions of one plan may be carried out at the same time and in any order: what has to come later is decided by
-/// a later run, which the changes themselves cause.
+/// The actions of one plan may run concurrently and in any order. Dependent steps are left to a later run, which the
+/// changes trigger.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
-    /// What to do.
+    /// The actions to perform.
     pub actions: Vec<Action>,
-    /// Look again at this time although nothing changed.
+    /// When to requeue the key even if nothing changes.
     pub wake_at: Option<Timestamp>,
 }
 
-/// One change. None of them overwrites what the decider has not seen.
+/// One change. No action overwrites state that the reconciler has not seen.
 #[derive(Clone, Debug)]
 pub enum Action {
-    /// Creates an object; that one is there already counts as done.
+    /// Creates an object. Succeeds if it already exists.
     Create {
-        /// Of this kind.
+        /// The object's kind.
         kind: &'static Kind,
-        /// In this namespace.
+        /// The object's namespace.
         namespace: String,
-        /// The object; its type may be left out.
+        /// The object. `apiVersion` and `kind` may be omitted.
         object: Value,
     },
-    /// Writes back a whole object as it was in the View, with a change. Only where a patch is not possible (`finalize`,
-    /// roles that let nothing else). Never made from a typed object, which would drop the fields its type lacks; its
-    /// `resourceVersion` is there and must still hold.
+    /// Replaces an object with a modified copy from the view. Use it only if a patch is not possible (`finalize`, or a
+    /// role that cannot patch). Never build the object from a typed struct, which would drop unknown fields. Its
+    /// `resourceVersion` is the precondition.
     Update {
-        /// Of this kind.
+        /// The object's kind.
         kind: &'static Kind,
-        /// The part to write (`status`, `finalize`), or nothing.
+        /// The subresource (`status`, `finalize`), or empty.
         part: &'static str,
-        /// The object.
+        /// The modified object.
         object: Value,
     },
-    /// Changes parts of an object.
+    /// Patches an object.
     Patch {
-        /// Which.
+        /// The object to patch.
         target: Target,
-        /// The part to write, or nothing.
+        /// The subresource, or empty.
         part: &'static str,
-        /// The change.
+        /// The patch.
         patch: Patch,
-        /// Only while this holds.
+        /// The preconditions for the write.
         only: Preconditions,
     },
-    /// Deletes an object; that it is gone already counts as done.
+    /// Deletes an object. Succeeds if it is already deleted.
     Delete {
-        /// Which.
+        /// The object to delete.
         target: Target,
-        /// Only while this holds.
+        /// The preconditions for the deletion.
         only: Preconditions,
-        /// What becomes of its dependents; `None` leaves that to its finalizers.
+        /// The propagation policy. `None` leaves it to the object's finalizers.
         propagation: Option<Propagation>,
     },
-    /// Removes an object at once, whatever grace it has: there is nobody left to end it. That it is gone already counts as
-    /// done.
+    /// Deletes an object without a grace period, when no kubelet is left to terminate it. Succeeds if it is already
+    /// deleted.
     ForceDelete {
-        /// Which.
+        /// The object to delete.
         target: Target,
-        /// Only while this holds.
+        /// The preconditions for the deletion.
         only: Preconditions,
     },
-    /// Writes back a Secret as it was in the View, with changes and the token that it is for: only who carries this out can sign
-    /// one. Its annotations say whose.
+    /// Updates a Secret and adds a token for the ServiceAccount in its annotations. Only the runner can sign tokens.
     SignToken(Value),
-    /// Has a node remove the data of one of our volumes. That it is gone already, or the node no member any more, counts as
-    /// done.
+    /// Asks a node to remove a local volume's data. Succeeds if the data is already gone or the node is no longer a
+    /// member.
     RemoveData {
-        /// Name of the node.
+        /// The node's name.
         node: String,
         /// The volume's handle.
         handle: String,
     },
-    /// Tells people.
+    /// Records an Event.
     Event(Event),
-    /// The second once the first is done, and only then: news of it. Neither is a pair itself.
+    /// Runs the second action, typically an Event, only after the first succeeds. Neither may be another `Then`.
     Then(Box<Self>, Box<Self>),
 }
 
-/// Names an object.
+/// A reference to an object.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// Its kind.
+    /// The object's kind.
     pub kind: &'static Kind,
-    /// Its namespace, or nothing.
+    /// The namespace, or empty if the object is cluster-scoped.
     pub namespace: String,
-    /// Its name.
+    /// The object's name.
     pub name: String,
 }
 
-/// What must still hold of an object.
+/// The conditions that an object must meet for a write to apply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Preconditions {
-    /// It is this one, not another of the same name.
+    /// The required UID.
     pub uid: String,
-    /// It is as it was at this `resourceVersion`, where given.
+    /// The required `resourceVersion`, if any.
     pub version: Option<String>,
 }
 
-/// How a change is written.
+/// A patch document.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Patch {
-    /// RFC 7396.
+    /// A JSON merge patch (RFC 7396).
     Merge(Value),
-    /// RFC 6902.
+    /// A JSON patch (RFC 6902).
     Json(Value),
 }
 
-/// What becomes of dependents.
+/// The deletion propagation policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Propagation {
-    /// They stay.
+    /// Dependents are not deleted.
     Orphan,
-    /// They go afterwards.
+    /// Dependents are deleted after the owner.
     Background,
-    /// They go first.
+    /// Dependents are deleted before the owner.
     Foreground,
 }
 
-/// News for people about an object; equal ones are counted.
+/// A Kubernetes Event to record. Identical Events are aggregated.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Event {
-    /// What it is about.
+    /// The involved object.
     pub about: Value,
-    /// Who tells it, by the name that people know from upstream.
+    /// The source component, named as upstream.
     pub component: &'static str,
     /// `Normal` or `Warning`.
     pub severity: &'static str,
-    /// One word in camel case.
+    /// The reason, in CamelCase.
     pub reason: &'static str,
-    /// A sentence.
+    /// The human-readable message.
     pub message: String,
 }
 
 impl Action {
-    /// This, and then that.
+    /// Chains `that` to run after this action succeeds.
     #[must_use]
     pub fn then(self, that: Self) -> Self {
         Self::Then(Box::new(self), Box::new(that))
     }
 
-    /// It and what comes after it.
+    /// Splits the action into its first step and an optional follow-up.
     #[must_use]
     pub fn parted(self) -> (Self, Option<Self>) {
         match self {
@@ -157,7 +156,7 @@ impl Action {
 }
 
 impl Target {
-    /// The name of an object of this kind.
+    /// Returns a reference to `object`.
     #[must_use]
     pub fn of(kind: &'static Kind, object: &Value) -> Self {
         Self { kind, namespace: meta::namespace(object).into(), name: meta::name(object).into() }
@@ -165,13 +164,13 @@ impl Target {
 }
 
 impl Preconditions {
-    /// This very object, at whatever version.
+    /// Requires the same UID, at any version.
     #[must_use]
     pub fn uid(object: &Value) -> Self {
         Self { uid: meta::uid(object).into(), version: None }
     }
 
-    /// This very object, as it is.
+    /// Requires the same UID and `resourceVersion`.
     #[must_use]
     pub fn unchanged(object: &Value) -> Self {
         Self { version: Some(meta::resource_version(object).into()), ..Self::uid(object) }
@@ -179,7 +178,7 @@ impl Preconditions {
 }
 
 impl Patch {
-    /// The document to send: the patch and its preconditions.
+    /// Returns the patch document with the preconditions embedded.
     #[must_use]
     pub fn guarded(&self, only: &Preconditions) -> Value {
         match self {
@@ -189,7 +188,7 @@ impl Patch {
     }
 }
 
-/// The API refuses to change these two, so naming them is a precondition.
+/// The API rejects changes to the UID and `resourceVersion`, so including them acts as a precondition.
 fn guarded_merge(mut patch: Value, only: &Preconditions) -> Value {
     meta::set_uid(&mut patch, only.uid.as_str());
     if let Some(version) = &only.version {
@@ -207,7 +206,7 @@ fn guarded_json(patch: &Value, only: &Preconditions) -> Value {
 }
 
 impl Propagation {
-    /// As `DeleteOptions` spell it.
+    /// Returns the value used in `DeleteOptions`.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -223,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patches_carry_their_preconditions() {
+    fn patches_include_preconditions() {
         let only = Preconditions { uid: "u".into(), version: Some("7".into()) };
         let check = |patch: Patch, only: &Preconditions, expect: Value| assert_eq!(patch.guarded(only), expect);
         let merge = || Patch::Merge(json!({ "metadata": { "finalizers": null } }));

@@ -1,8 +1,9 @@
-//! Removes pods that nobody else will: of nodes that are gone or off, and ended ones beyond a number.
+//! The pod garbage collector: deletes the pods of deleted or out-of-service nodes, and terminated pods above a
+//! threshold.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-garbage-collection>.
 //!
-//! A node is gone when its Node object is and no member has its name: a member makes its Node object anew. Pods without a
-//! node need no care, since the API ends them at once.
+//! A node counts as deleted only if it has neither a Node object nor a member, because a member recreates its Node.
+//! Unscheduled pods need no handling, because the API server deletes them immediately.
 
 use api::{
     condition,
@@ -21,7 +22,7 @@ use crate::{
     workload::sooner,
 };
 
-/// The row.
+/// The pod garbage collector.
 pub const CONTROLLER: Controller = Controller {
     name: "pod-garbage-collector",
     account: "pod-garbage-collector",
@@ -30,26 +31,26 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// How long a node may be missing before its pods go, as upstream.
+/// How long a node may be missing before its pods are deleted. Same as upstream.
 const QUARANTINE: SignedDuration = SignedDuration::from_secs(40);
 
-/// Ended pods that are kept for people to look at, as upstream.
+/// The number of terminated pods that are retained. Same as upstream.
 const ENDED_MAX: usize = 12_500;
 
-/// Pods removed in one run at most.
+/// The maximum number of pods deleted per run.
 const BURST: usize = 500;
 
-/// The key that stands for all ended pods; no node's name has it.
+/// The key for all terminated pods. It is not a valid node name.
 const ENDED: &str = "ended/";
 
-/// The taint by which a person says that a machine is off.
+/// The taint with which an operator marks a node as shut down.
 pub(crate) const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 fn of_nodes(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.push(Key::new("", change.name()));
 }
 
-/// A pod concerns the decision about its node, and, once ended, that about all ended ones.
+/// Enqueues the pod's node, and the key for terminated pods if the pod is terminal.
 fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
     let Some(pod) = change.after() else { return };
     if meta::is_being_deleted(&pod) || change.before().is_none() || is_terminal(&pod) {
@@ -72,7 +73,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     }
 }
 
-/// The machine is off, as a person says: what was to end there has ended.
+/// Force-deletes the terminating pods of an out-of-service node.
 fn off(view: &dyn View, node: &Value) -> Vec<Action> {
     let says = |key: &str| items(node, "/spec/taints").iter().any(|taint| text(taint, "/key") == key);
     if condition::holds(node, "Ready") || !says(OUT_OF_SERVICE) {
@@ -82,13 +83,13 @@ fn off(view: &dyn View, node: &Value) -> Vec<Action> {
     pods.take(BURST).map(|pod| remove(&pod)).collect()
 }
 
-/// Who the members are has to be known: to guess would cost pods that run.
+/// The membership must be known, because a wrong guess would delete running pods.
 fn is_gone(view: &dyn View, node: &str) -> bool {
     let cluster = view.cluster();
     !cluster.members.is_empty() && cluster.member(node).is_none()
 }
 
-/// Pods of a node that is gone: first they are told to have failed, then removed.
+/// Marks the pods of a deleted node as Failed, then deletes them.
 fn orphaned(view: &dyn View, node: &str, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     for pod in view.by_index(&POD, NODE_INDEX, node).take(BURST) {
@@ -106,8 +107,8 @@ fn orphaned(view: &dyn View, node: &str, now: Timestamp) -> Plan {
     plan
 }
 
-/// When a pod's node has been missing for long enough. Nothing remembers when a Node object went, so the wait starts with
-/// what the pod itself knows last: its deletion, else its own age.
+/// Returns when the pod's quarantine expires. The Node's deletion time is not recorded, so the wait starts at the pod's
+/// deletion timestamp, or else its creation.
 fn seen_without_node(pod: &Value, now: Timestamp) -> Timestamp {
     let times = [meta::deletion_timestamp(pod), meta::creation_timestamp(pod)];
     let since = times.into_iter().find_map(meta::parse_time).unwrap_or(now);
@@ -133,7 +134,7 @@ fn failed(pod: &Value, now: Timestamp) -> Action {
     }
 }
 
-/// The oldest ended pods beyond the number; evicted ones first.
+/// Deletes the terminated pods above the threshold: evicted pods first, then the oldest.
 fn ended(view: &dyn View) -> Vec<Action> {
     let mut all: Vec<Object> = ["Succeeded", "Failed"].map(|phase| view.selected(&POD, "status.phase", phase)).concat();
     let surplus = all.len().saturating_sub(ENDED_MAX).min(BURST);
@@ -142,7 +143,7 @@ fn ended(view: &dyn View) -> Vec<Action> {
     all.iter().take(surplus).map(|pod| remove(pod)).collect()
 }
 
-/// Now, whatever grace it has: nobody is left to use it.
+/// Deletes a pod without a grace period, because no kubelet will terminate it.
 fn remove(pod: &Value) -> Action {
     Action::ForceDelete { target: Target::of(&POD, pod), only: Preconditions::uid(pod) }
 }
@@ -172,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_of_gone_nodes_fail_and_then_go() {
+    fn fails_then_deletes_pods_of_deleted_nodes() {
         let running = || pod("gone", json!({ "phase": "Running" }), false);
         check(&world().with(&POD, "n", "p", running()), "gone", &["patch pods n/p"]);
         let disrupted = json!({ "phase": "Failed", "conditions": [{ "type": "DisruptionTarget", "status": "True" }] });
@@ -188,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_to_end_on_a_machine_that_is_off_has_ended() {
+    fn deletes_terminating_pods_of_out_of_service_node() {
         let node = |ready: &str| {
             json!({ "spec": { "taints": [{ "key": OUT_OF_SERVICE, "effect": "NoExecute" }] },
                     "status": { "conditions": [{ "type": "Ready", "status": ready }] } })

@@ -1,8 +1,8 @@
-//! ReplicaSet and ReplicationController: as many pods of a template as are wanted.
+//! The ReplicaSet and ReplicationController controllers: keep the desired number of pods running.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/replicaset/>.
 //!
-//! Pods are made in batches that double as they succeed, and deleted in an order of their own (`rank`). Orphans that the
-//! selector takes are adopted when the set is new, and when an orphan changes; what is selected no longer is let go.
+//! Pods are created in slow-start batches, and deleted in the order that `rank` defines. Matching orphans are adopted
+//! when the set is new or the orphan changes. Pods that no longer match are released.
 
 use api::{
     kinds::{
@@ -28,7 +28,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 
-/// ReplicaSets' row.
+/// The ReplicaSet controller.
 pub const CONTROLLER: Controller = Controller {
     name: SETS.name,
     account: SETS.name,
@@ -40,7 +40,7 @@ pub const CONTROLLER: Controller = Controller {
     reconcile: |view, key, now| SETS.reconcile(view, key, now),
 };
 
-/// ReplicationControllers' row.
+/// The ReplicationController controller.
 pub const REPLICATION: Controller = Controller {
     name: OLDER.name,
     account: OLDER.name,
@@ -58,15 +58,15 @@ const SETS: Keeper =
 const OLDER: Keeper =
     Keeper { claim: Claim::any(&REPLICATION_CONTROLLER), name: "replication-controller", counts_terminating: false };
 
-/// Which of the kinds that keep a number of pods.
+/// The settings that differ between ReplicaSets and ReplicationControllers.
 struct Keeper {
     claim: Claim,
     name: &'static str,
-    /// Whether its status counts pods that are on their way out.
+    /// Whether the status has `terminatingReplicas`.
     counts_terminating: bool,
 }
 
-/// Pods made or deleted in one run at most.
+/// The maximum number of pods created or deleted per run.
 const BURST: usize = 500;
 
 impl Keeper {
@@ -130,7 +130,8 @@ impl Keeper {
     }
 }
 
-/// Active pods of all sets with the same controller: a node that has several is relieved first.
+/// Returns the active pods of all ReplicaSets with the same owner. Pods on nodes with several of them are deleted
+/// first.
 fn related(view: &dyn View, set: &Value) -> Vec<Object> {
     let owner = meta::controller_of(set).map(|owner| text(owner, "/uid").to_owned()).unwrap_or_default();
     let mut sets: Vec<Object> = view.by_owner(&owner).filter(|one| meta::kind(one) == "ReplicaSet").collect();

@@ -1,8 +1,8 @@
-//! Claims of devices: makes those that pods want from templates, and takes claims from pods that have ended. One that nobody has gives
-//! back its devices. Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
+//! Creates ResourceClaims from templates, removes finished pods from their reservations, and deallocates unused claims.
+//! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
 //!
-//! A key is a pod or a claim, and says which. The finalizer stays on a claim that has given back its devices until the claim is deleted:
-//! taken off before, it might be missing from the next allocation, which the scheduler may write at the same time.
+//! A key's prefix says whether it is a pod or a claim. A deallocated claim keeps its finalizer until it is deleted.
+//! Removing it earlier could race with the scheduler and leave the next allocation unprotected.
 
 use api::{
     kinds::{
@@ -21,7 +21,7 @@ use crate::{
     workload::{News, controlled, fresh_name_from, is_controlled_by, owner_reference, without_made_name},
 };
 
-/// The row.
+/// The ResourceClaim controller.
 pub const CONTROLLER: Controller = Controller {
     name: "resource-claim-controller",
     account: "resource-claim-controller",
@@ -34,20 +34,20 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// Before the name in a pod's key.
+/// The key prefix for pods.
 const PODS: &str = "pods/";
 
-/// Before the name in a claim's key.
+/// The key prefix for claims.
 const CLAIMS: &str = "resourceclaims/";
 
-/// Bytes of a made claim's name before its letters.
+/// The maximum length of a generated claim name before its suffix.
 const STEM_BYTES: usize = 57;
 
 fn key(namespace: &str, sort: &str, name: &str) -> Key {
     Key::new(namespace, format!("{sort}{name}"))
 }
 
-/// The pod while it runs, then its claims.
+/// Enqueues a running pod, or the claims of a finished or deleted one.
 fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
     let Some(pod) = change.after().or_else(|| change.before()) else { return };
     let wanted = items(&pod, "/spec/resourceClaims");
@@ -63,7 +63,7 @@ fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
     }
 }
 
-/// The claim, and the pod that it is made for.
+/// Enqueues the claim and the pod that owns it.
 fn of_claims(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.push(key(change.namespace(), CLAIMS, change.name()));
     let claim = change.after().or_else(|| change.before());
@@ -71,7 +71,7 @@ fn of_claims(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.extend(owner.map(|owner| key(change.namespace(), PODS, text(owner, "/name"))));
 }
 
-/// Pods that wait for the template.
+/// Enqueues the pods that wait for the template.
 fn of_templates(change: &dyn Change, keys: &mut Vec<Key>) {
     if change.removed() {
         return;
@@ -84,7 +84,7 @@ fn of_templates(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.extend(pods.map(|pod| key(change.namespace(), PODS, meta::name(&pod))));
 }
 
-/// Whether nothing of a pod runs, or ever will.
+/// Returns whether the pod is not running and never will be.
 fn is_done(pod: &Value) -> bool {
     is_terminal(pod) || meta::is_being_deleted(pod) && text(pod, "/spec/nodeName").is_empty()
 }
@@ -99,7 +99,8 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     Plan { actions: actions.unwrap_or_default(), wake_at: None }
 }
 
-/// What a pod lacks: claims, their names in its status, and that those are its own where no scheduler has said so.
+/// Creates a pod's missing claims, records their names in its status, and reserves claims that no scheduler has
+/// reserved.
 fn of_pod(view: &dyn View, pod: &Value) -> Vec<Action> {
     if meta::is_being_deleted(pod) || is_done(pod) {
         return Vec::new();
@@ -130,7 +131,7 @@ fn of_pod(view: &dyn View, pod: &Value) -> Vec<Action> {
     actions
 }
 
-/// A pod that was bound by somebody else has the claims that it names, if they have devices.
+/// Reserves an allocated claim for a pod that was bound without the scheduler.
 fn reserve(pod: &Value, claim: &Value) -> Option<Action> {
     let reserved = items(claim, "/status/reservedFor");
     let is_free = claim.pointer("/status/allocation").is_some() && !text(pod, "/spec/nodeName").is_empty();
@@ -175,14 +176,14 @@ fn create(view: &dyn View, pod: &Value, (name, template): (&str, &str), at: usiz
     failed.into_iter().chain([create]).collect()
 }
 
-/// The start of a claim's name: of names that are too long together, as much of each as its part of both.
+/// Returns the prefix of a claim's name. If it is too long, both parts are truncated proportionally.
 fn stem(pod: &str, claim: &str) -> String {
     let whole = format!("{pod}-{claim}-");
     let part = |name: &str| name[..name.len() * STEM_BYTES / whole.len()].to_owned();
     if whole.len() <= STEM_BYTES { whole } else { format!("{}-{}", part(pod), part(claim)) }
 }
 
-/// Takes a claim from pods that have ended, and lets it go when nobody has it.
+/// Removes finished pods from a claim's reservations, and deallocates the claim once it has none.
 fn of_claim(view: &dyn View, claim: &Value) -> Vec<Action> {
     let namespace = meta::namespace(claim);
     let uses = |one: &&Value| {
@@ -215,7 +216,7 @@ fn of_claim(view: &dyn View, claim: &Value) -> Vec<Action> {
     }
 }
 
-/// Deletes a claim that was made for a pod which needs it no longer, though the pod is still there.
+/// Deletes a generated claim whose pod still exists but no longer needs it.
 fn abandon(view: &dyn View, claim: &Value) -> Option<Action> {
     let owner = meta::controller_of(claim).filter(|owner| text(owner, "/kind") == "Pod")?;
     let pod = view.get(&POD, meta::namespace(claim), text(owner, "/name"))?;
@@ -245,11 +246,11 @@ mod tests {
     fn check(world: &World, key: &str, expect: &[&str]) {
         let told = world.told(&CONTROLLER, &Key::new("n", key));
         assert_eq!(told.len(), expect.len(), "{told:?}");
-        told.iter().zip(expect).for_each(|(told, part)| assert!(told.contains(part), "{told} lacks {part}"));
+        told.iter().zip(expect).for_each(|(told, part)| assert!(told.contains(part), "{told} does not contain {part}"));
     }
 
     #[test]
-    fn a_pod_gets_claims_from_templates_and_is_told_their_names() {
+    fn creates_claims_from_templates_and_records_names() {
         let world = || World::default().with(&POD, "n", "p", pod(json!({})));
         check(
             &world(),
@@ -269,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_is_free_once_its_last_pod_has_ended() {
+    fn deallocates_claim_after_last_pod() {
         let claim = |deleting: bool, reserved: &[&str]| {
             let reserved: Vec<Value> = reserved
                 .iter()
@@ -303,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_ends_wakes_its_claims() {
+    fn finished_pod_enqueues_claims() {
         let ended = || Some(pod(json!({ "phase": "Failed" })));
         let keys = |old, new| World::keys(&CONTROLLER, &POD, "n", "p", old, new);
         assert_eq!(keys(Some(pod(json!({}))), ended()), [Key::new("n", "resourceclaims/shared")]);
@@ -312,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn long_names_are_cut_in_proportion() {
+    fn truncates_long_names_proportionally() {
         assert_eq!(stem("web", "gpu"), "web-gpu-");
         let long = stem(&"p".repeat(100), &"c".repeat(50));
         assert!(long.len() <= STEM_BYTES && long.contains("p-c"), "{long}");

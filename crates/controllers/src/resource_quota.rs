@@ -1,8 +1,9 @@
-//! ResourceQuota: says what a namespace's objects count for together. Counting up is the API server's, within the write that
-//! counts; this sums up anew when a quota is new or other, and when something stops to count.
+//! Recomputes ResourceQuota usage.
 //! Spec: <https://kubernetes.io/docs/concepts/policy/resource-quotas/>.
 //!
-//! Both write the whole sum and only over the quota they have read, so that neither loses what the other counted.
+//! The API server increments usage within the write that it admits. This controller recomputes the total when a quota
+//! is created or changed, or when usage may have dropped. Both write the whole total, conditional on the version they
+//! read, so neither loses the other's update.
 
 use api::{
     kinds::{
@@ -21,7 +22,7 @@ use crate::{
     workload::{sooner, write_status},
 };
 
-/// The row.
+/// The ResourceQuota controller.
 pub const CONTROLLER: Controller = Controller {
     name: "resource-quota",
     account: "resourcequota-controller",
@@ -33,7 +34,8 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// The quotas that may count less than before: something went, a pod ended, a Service has fewer ports, a claim asks for less.
+/// Enqueues the quotas whose usage may have dropped: an object was deleted, a pod finished, a Service lost ports, or a
+/// claim shrank.
 fn of_what_ended(change: &dyn Change, keys: &mut Vec<Key>) {
     let kind = change.kind();
     let may_shrink = [&POD, &SERVICE, &PERSISTENT_VOLUME_CLAIM].into_iter().any(|one| std::ptr::eq(kind, one));
@@ -50,7 +52,7 @@ fn of_what_ended(change: &dyn Change, keys: &mut Vec<Key>) {
 
 fn shrank(change: &dyn Change, limit: &Value) -> bool {
     let (Some(before), Some(after)) = (change.before(), change.after()) else { return false };
-    // A pod that is to end at a time is looked at again then.
+    // A terminating pod stops counting at its deadline, so a wake-up must be scheduled.
     let begins_to_end = !meta::is_being_deleted(&before) && meta::is_being_deleted(&after);
     let kind = change.kind();
     // An object may also leave the quota's scope.
@@ -64,7 +66,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let mut wake_at = None;
     let hard = limit.pointer("/spec/hard").cloned().unwrap_or_else(|| json!({}));
     let names: Vec<&str> = entries(&limit, "/spec/hard").map(|(name, _)| name).collect();
-    // Of what nobody counts nothing is told.
+    // Resources that no kind tracks get no usage entry.
     let counted = |name: &&&str| Kinds::Namespaced.each(view.catalog()).any(|kind| quota::tracks(kind, name));
     let zero = |name: &&str| ((*name).to_owned(), Quantity::from_nanos(0, Format::DecimalSi));
     let mut used: Amounts = names.iter().filter(counted).map(zero).collect();
@@ -110,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_counts_is_summed_up() {
+    fn sums_usage() {
         let world = limited(json!({ "pods": "4", "requests.cpu": "1", "secrets": "1" }), Value::Null)
             .with(&POD, "a", "p1", pod("Running"))
             .with(&POD, "a", "p2", pod("Pending"))
@@ -123,13 +125,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_right_already_is_not_written() {
+    fn skips_write_when_unchanged() {
         check(&limited(json!({ "pods": "1" }), json!({ "pods": "0" })), &[]);
         check(&World::default(), &[]);
     }
 
     #[test]
-    fn only_what_stops_to_count_wakes_a_quota() {
+    fn only_reduced_usage_enqueues_quota() {
         let hard = json!({ "pods": "4" });
         let keys = |kind, before: Option<Value>, after: Option<Value>| {
             limited(hard.clone(), json!({})).woken(&CONTROLLER, kind, "a", "x", before, after)
@@ -143,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_counts_is_not_told_of() {
+    fn omits_untracked_resources() {
         let world = limited(json!({ "pods": "1", "count/events": "1", "count/things.example.com": "1" }), Value::Null);
         let plan = world.plan(&CONTROLLER, &Key::new("a", "q"));
         let [Action::Update { object, part: "status", .. }] = plan.actions.as_slice() else { panic!("{plan:?}") };
@@ -151,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_leaves_the_scope_wakes_a_quota() {
+    fn pod_leaving_scope_enqueues_quota() {
         let mut quota = json!({ "spec": { "hard": { "pods": "4" }, "scopes": ["NotTerminating"] } });
         quota["status"] = json!({ "hard": { "pods": "4" }, "used": { "pods": "1" } });
         let world = World::default().with(&RESOURCE_QUOTA, "a", "q", quota);
@@ -161,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_that_asks_for_less_wakes_a_quota() {
+    fn shrinking_claim_enqueues_quota() {
         let claim = |storage: &str| json!({ "spec": { "resources": { "requests": { "storage": storage } } } });
         let world = limited(json!({ "requests.storage": "4Gi" }), json!({})).with(
             &PERSISTENT_VOLUME_CLAIM,

@@ -1,5 +1,7 @@
-//! Publishes the CA of the API servers in every live namespace, as `kube-root-ca.crt`, and keeps it as it should be.
-//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#bound-service-account-tokens>.
+//! Publishes the API servers' CA as the `kube-root-ca.crt` ConfigMap in every active namespace, and reverts changes to
+//! it.
+//! Spec:
+//! <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#bound-service-account-tokens>.
 
 use api::{
     kinds::{config_map::CONFIG_MAP, namespace::NAMESPACE},
@@ -10,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
-/// The row.
+/// The root CA publisher.
 pub const CONTROLLER: Controller = Controller {
     name: "root-ca",
     account: "root-ca-cert-publisher",
@@ -22,13 +24,12 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// ConfigMap by which pods know the API server's CA.
+/// The ConfigMap from which pods read the API server's CA.
 const NAME: &str = "kube-root-ca.crt";
 
-/// Says to people what the ConfigMap is for.
+/// The annotation that describes the ConfigMap.
 const ANNOTATION: &str = "kubernetes.io/description";
 
-/// What it says.
 const DESCRIPTION: &str = "Contains a CA bundle that can be used to verify the kube-apiserver when using internal \
                            endpoints such as the internal service IP or kubernetes.default.svc. No other usage is \
                            guaranteed across distributions of Kubernetes clusters.";
@@ -62,7 +63,7 @@ fn create(namespace: &str, data: &Value) -> Action {
     Action::Create { kind: &CONFIG_MAP, namespace: namespace.to_owned(), object }
 }
 
-/// Its role may update, not patch.
+/// Uses an update, because the controller's role cannot patch.
 fn mend(present: &Value, data: Value) -> Action {
     let mut object = present.clone();
     object["data"] = data;
@@ -84,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn every_live_namespace_has_the_ca() {
+    fn publishes_ca_in_active_namespaces() {
         let world = || World::default().with(&NAMESPACE, "", "a", json!({}));
         let described = json!({ "annotations": { ANNOTATION: DESCRIPTION } });
         check(&world(), &["create configmaps a/kube-root-ca.crt"]);
@@ -96,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_spoilt_is_mended_and_the_rest_kept() {
+    fn repairs_config_map_and_preserves_other_fields() {
         let spoilt = json!({ "data": {}, "metadata": { "annotations": { "own": "1" }, "name": NAME } });
         let Action::Update { object, .. } = mend(&spoilt, json!({ "ca.crt": "PEM" })) else { panic!("no update") };
         assert_eq!(object["data"], json!({ "ca.crt": "PEM" }));

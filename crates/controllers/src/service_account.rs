@@ -1,4 +1,4 @@
-//! Gives every live namespace its `default` ServiceAccount.
+//! Creates the `default` ServiceAccount in every active namespace.
 //! Spec: <https://kubernetes.io/docs/concepts/security/service-accounts/#default-service-accounts>.
 
 use api::{
@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
-/// The row.
+/// The ServiceAccount controller.
 pub const CONTROLLER: Controller = Controller {
     name: "service-account",
     account: "service-account-controller",
@@ -22,7 +22,7 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// The ServiceAccount of pods that name none.
+/// The ServiceAccount of pods that do not specify one.
 const DEFAULT: &str = "default";
 
 fn removed(change: &dyn Change, keys: &mut Vec<Key>) {
@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_live_namespace_without_one_gets_one() {
+    fn creates_missing_account_in_active_namespace() {
         let world = || World::default().with(&NAMESPACE, "", "a", json!({}));
         check(&world(), &["create serviceaccounts a/default"]);
         check(&world().with(&SERVICE_ACCOUNT, "a", DEFAULT, json!({})), &[]);
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_one_wakes_its_namespace() {
+    fn deleted_account_enqueues_namespace() {
         let keys = World::keys(&CONTROLLER, &SERVICE_ACCOUNT, "a", DEFAULT, Some(json!({})), None);
         assert_eq!(keys, [Key::new("", "a")]);
         assert_eq!(World::keys(&CONTROLLER, &SERVICE_ACCOUNT, "a", "other", Some(json!({})), None), []);

@@ -1,8 +1,7 @@
-//! Fills Secrets of type `kubernetes.io/service-account-token`, and removes them with their account.
+//! Populates Secrets of type `kubernetes.io/service-account-token`, and deletes them with their ServiceAccount.
 //! Spec: <https://kubernetes.io/docs/concepts/configuration/secret/#serviceaccount-token-secrets>.
 //!
-//! Leaves out: removing tokens that nobody has used for a year, which upstream does to those that earlier releases of it made
-//! by themselves.
+//! Upstream's cleanup of auto-generated legacy tokens that are unused for a year is not implemented.
 
 use api::{
     kinds::{
@@ -19,7 +18,7 @@ use crate::{
     Action, Change, Controller, Key, Kinds, Plan, Preconditions, Propagation, Target, View, Watch, change, view::Object,
 };
 
-/// The row.
+/// The ServiceAccount token controller.
 pub const CONTROLLER: Controller = Controller {
     name: "service-account-token",
     account: "service-account-token-controller",
@@ -35,7 +34,7 @@ fn is_token(secret: &Value) -> bool {
     text(secret, "/type") == TOKEN
 }
 
-/// A Secret and its account: of one that is gone, nothing else would tell whose it was.
+/// The key includes the account's name, which is otherwise unknown once the Secret is deleted.
 fn key_of(secret: &Value) -> Key {
     let account = meta::annotation(secret, ACCOUNT_NAME).unwrap_or_default();
     Key::new(meta::namespace(secret), format!("{}/{account}", meta::name(secret)))
@@ -45,7 +44,7 @@ fn of_secret(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.extend(change.after().or_else(|| change.before()).filter(|secret| is_token(secret)).map(|one| key_of(&one)));
 }
 
-/// The tokens of an account that is gone.
+/// Enqueues the tokens of a deleted account.
 fn of_account(change: &dyn Change, keys: &mut Vec<Key>) {
     let its = |secret: &Object| is_token(secret) && meta::annotation(secret, ACCOUNT_NAME) == Some(change.name());
     if change.removed() {
@@ -70,7 +69,7 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     Plan { actions: action.into_iter().collect(), wake_at: None }
 }
 
-/// The account that a token is for; another of its name is none.
+/// Returns the token's account. An account with the same name but another UID does not match.
 fn owner(view: &dyn View, secret: &Value) -> Option<Object> {
     let annotation = |name| meta::annotation(secret, name).unwrap_or_default();
     let account = view.get(&SERVICE_ACCOUNT, meta::namespace(secret), annotation(ACCOUNT_NAME))?;
@@ -78,7 +77,7 @@ fn owner(view: &dyn View, secret: &Value) -> Option<Object> {
     (uid.is_empty() || uid == meta::uid(&account)).then_some(account)
 }
 
-/// An account no longer lists a token that is gone.
+/// Removes a deleted token from the account's `secrets`.
 fn forget(view: &dyn View, namespace: &str, account: &str, secret: &str) -> Option<Action> {
     let account = view.get(&SERVICE_ACCOUNT, namespace, account)?;
     let listed = items(&account, "/secrets");
@@ -91,7 +90,7 @@ fn forget(view: &dyn View, namespace: &str, account: &str, secret: &str) -> Opti
     Some(Action::Update { kind: &SERVICE_ACCOUNT, part: "", object })
 }
 
-/// Adds what is missing. Without the CA, which is not known for a moment after a start, it waits; what may not be changed stays.
+/// Adds the missing data. Skips immutable Secrets, and waits while the CA is unknown just after startup.
 fn fill(secret: &Value, account: &Value, ca: &str) -> Option<Action> {
     let lacks = |key| decoded(secret, key).is_none_or(|bytes| bytes.is_empty());
     let other_ca = decoded(secret, "ca.crt").as_deref() != Some(ca.as_bytes());
@@ -128,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_filled_with_what_it_lacks() {
+    fn populates_missing_token_data() {
         check(&world(token(json!({}))), &["sign d/t"]);
         // "PEM", "d" and "x" in base64.
         let whole = json!({ "ca.crt": "UEVN", "namespace": "ZA==", "token": "eA==" });
@@ -147,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_goes_with_its_account() {
+    fn deletes_token_with_account() {
         let world = world(token(json!({})));
         let mut of_former = token(json!({}));
         of_former["metadata"]["annotations"][ACCOUNT_UID] = "former".into();
@@ -156,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn an_account_forgets_a_token_that_is_gone() {
+    fn removes_deleted_token_from_account() {
         let lists = |names: &[&str]| {
             let all: Vec<Value> = names.iter().map(|name| json!({ "name": name })).collect();
             World::default().with(&SERVICE_ACCOUNT, "d", "robot", json!({ "secrets": all }))
@@ -166,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn only_tokens_wake_it_and_accounts_that_go() {
+    fn only_tokens_and_deleted_accounts_enqueue() {
         let world = world(token(json!({})));
         let woken = |kind, name: &str, old, new| world.woken(&CONTROLLER, kind, "d", name, old, new);
         let key = [Key::new("d", "t/robot")];

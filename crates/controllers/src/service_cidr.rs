@@ -1,7 +1,8 @@
-//! Lets ranges of Services' addresses be used, and keeps those that Services have addresses of. Spec:
-//! <https://kubernetes.io/docs/tasks/network/extend-service-ip-ranges/>.
+//! Marks ServiceCIDRs as ready, and protects them from deletion while Services use their addresses.
+//! Spec: <https://kubernetes.io/docs/tasks/network/extend-service-ip-ranges/>.
 //!
-//! Unlike upstream it need not wait before it lets a range go: who takes an address of one guards that it is not being deleted.
+//! Unlike upstream, no grace period is needed before the finalizer is removed. Every allocation has the precondition
+//! that its range is not being deleted.
 
 use std::net::IpAddr;
 
@@ -19,7 +20,7 @@ use serde_json::{Value, json};
 
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, view::Object};
 
-/// The row.
+/// The ServiceCIDR controller.
 pub const CONTROLLER: Controller = Controller {
     name: "service-cidr",
     account: "service-cidrs-controller",
@@ -31,13 +32,13 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// The label of addresses that Services were given.
+/// The label of IPAddresses that are allocated to Services.
 const OF_SERVICES: (&str, &str) = ("ipaddress.kubernetes.io/managed-by", "ipallocator.k8s.io");
 
-/// Stands for all ranges that are being deleted: which of them an address was in the way of is not known when it goes.
+/// The key for all terminating ranges. When an address is deleted, it is not known which of them it blocked.
 const GOING: &str = "";
 
-/// One that is new may hold what kept another.
+/// Also enqueues the terminating ranges, because a new range may cover the addresses that block them.
 fn of_range(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.extend([change.name(), GOING].map(|name| Key::new("", name)));
 }
@@ -56,7 +57,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     Plan { actions, wake_at: None }
 }
 
-/// One step: the next follows from what it changes.
+/// Returns the next step. Its write triggers the following one.
 fn decide(view: &dyn View, all: &[Object], range: &Value, now: Timestamp) -> Option<Action> {
     let has = meta::finalizers(range).any(|one| one == PROTECTION);
     match (meta::is_being_deleted(range), has) {
@@ -71,7 +72,7 @@ fn decide(view: &dyn View, all: &[Object], range: &Value, now: Timestamp) -> Opt
     }
 }
 
-/// Whether a Service has an address of it that is of no other range.
+/// Returns whether a Service has an address that only this range covers.
 fn is_used(view: &dyn View, all: &[Object], range: &Value) -> bool {
     let nets = |range: &Value| ranges(range).into_iter().filter_map(|text| text.parse().ok()).collect::<Vec<IpNet>>();
     let others = all.iter().filter(|one| meta::name(one) != meta::name(range) && !meta::is_being_deleted(one));
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_is_protected_and_then_ready() {
+    fn adds_finalizer_then_marks_ready() {
         let mut object = range(&["10.44.0.0/16"], json!({ "metadata": {} }));
         let key = Key::new("", "more");
         for (step, expect) in
@@ -132,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn it_goes_once_no_service_needs_it() {
+    fn finalizes_range_once_unused() {
         let check = |taken: &str, other: Option<Value>, stays: bool| {
             let going = range(&["10.44.0.0/16", "fd44::/112"], dying(&[PROTECTION]));
             let mut world =

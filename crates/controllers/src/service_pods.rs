@@ -1,5 +1,6 @@
-//! What the controllers of endpoints share: the pods of a Service, what makes one an endpoint, and the Services that a
-//! change of a pod concerns. Spec: <https://kubernetes.io/docs/concepts/services-networking/service/#endpoints>.
+//! Helpers shared by the Endpoints and EndpointSlice controllers: selecting a Service's pods and mapping pod changes to
+//! Services.
+//! Spec: <https://kubernetes.io/docs/concepts/services-networking/service/#endpoints>.
 
 use api::{
     condition,
@@ -14,10 +15,10 @@ use serde_json::{Value, json};
 
 use crate::{Change, Key, View, view::Object};
 
-/// Label of what belongs to a headless Service.
+/// The label on the endpoints of a headless Service.
 pub(crate) const HEADLESS: &str = "service.kubernetes.io/headless";
 
-/// Services, of the pod's namespace, whose endpoints the change of a pod concerns.
+/// Enqueues the Services whose endpoints a pod change affects.
 pub(crate) fn of_pod(change: &dyn Change, keys: &mut Vec<Key>) {
     let (before, after) = (change.before(), change.after());
     if let (Some(before), Some(after)) = (&before, &after)
@@ -32,7 +33,7 @@ pub(crate) fn of_pod(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.extend(found.map(|service| Key::new(meta::namespace(&service), meta::name(&service))));
 }
 
-/// All of a pod that its endpoints depend on.
+/// Returns the pod fields that endpoints depend on.
 fn facts(pod: &Value) -> Value {
     json!([
         pod.pointer("/metadata/labels"),
@@ -52,7 +53,7 @@ fn selector(service: &Value) -> Vec<(&str, &str)> {
     entries(service, "/spec/selector").map(|(key, value)| (key, value.as_str().unwrap_or_default())).collect()
 }
 
-/// Pods of the Service that have an address and have not ended.
+/// Returns the Service's non-terminal pods that have an IP address.
 pub(crate) fn of_service(view: &dyn View, service: &Value) -> Vec<Object> {
     let pods = view.labelled(&POD, meta::namespace(service), &selector(service));
     pods.into_iter().filter(|pod| !has_ended(pod) && !items(pod, "/status/podIPs").is_empty()).collect()
@@ -62,34 +63,33 @@ fn has_ended(pod: &Value) -> bool {
     matches!(text(pod, "/status/phase"), "Failed" | "Succeeded")
 }
 
-/// Whether the pod says that it can take traffic.
 pub(crate) fn is_ready(pod: &Value) -> bool {
     condition::holds(pod, "Ready")
 }
 
-/// Whether endpoints are told whatever their state.
+/// Returns whether the Service publishes unready addresses.
 pub(crate) fn publishes_all(service: &Value) -> bool {
     is_true(service, "/spec/publishNotReadyAddresses")
 }
 
-/// The pod's address of a family.
+/// Returns the pod's address in an IP family.
 pub(crate) fn address<'a>(pod: &'a Value, family: &str) -> Option<&'a str> {
     let addresses = items(pod, "/status/podIPs").iter().map(|ip| text(ip, "/ip"));
     addresses.into_iter().find(|ip| !ip.is_empty() && ip.contains(':') == (family == "IPv6"))
 }
 
-/// The name under which the Service's domain has the pod.
+/// Returns the pod's hostname if its subdomain is this Service.
 pub(crate) fn hostname<'a>(pod: &'a Value, service: &Value) -> Option<&'a str> {
     let hostname = text(pod, "/spec/hostname");
     (!hostname.is_empty() && text(pod, "/spec/subdomain") == meta::name(service)).then_some(hostname)
 }
 
-/// What an endpoint says of its pod.
+/// Returns the `targetRef` for a pod.
 pub(crate) fn reference(pod: &Value) -> Value {
     json!({ "kind": "Pod", "name": meta::name(pod), "namespace": meta::namespace(pod), "uid": meta::uid(pod) })
 }
 
-/// The number that a port of the Service leads to in this pod.
+/// Resolves a Service port's `targetPort` for this pod.
 pub(crate) fn target(pod: &Value, port: &Value) -> Option<i64> {
     match port.get("targetPort") {
         Some(Value::String(name)) => named(pod, name, text(port, "/protocol")),
@@ -98,7 +98,7 @@ pub(crate) fn target(pod: &Value, port: &Value) -> Option<i64> {
     }
 }
 
-/// Ports are named by containers, and by the init containers that go on running.
+/// Looks up a named port in the containers and sidecars.
 fn named(pod: &Value, name: &str, protocol: &str) -> Option<i64> {
     let sidecars = items(pod, "/spec/initContainers").iter().filter(|one| text(one, "/restartPolicy") == "Always");
     let ports = items(pod, "/spec/containers").iter().chain(sidecars).flat_map(|one| items(one, "/ports"));
@@ -109,7 +109,7 @@ fn named(pod: &Value, name: &str, protocol: &str) -> Option<i64> {
     ports.into_iter().find(fits)?.get("containerPort")?.as_i64()
 }
 
-/// The owner reference of what belongs to an object and goes with it.
+/// Returns owner references that make `owner` the controller.
 pub(crate) fn owned_by(owner: &Value) -> Value {
     json!([{
         "apiVersion": meta::api_version(owner), "kind": meta::kind(owner), "name": meta::name(owner),

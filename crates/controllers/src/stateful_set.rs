@@ -1,9 +1,9 @@
-//! StatefulSet: pods with names that last, made and ended in order.
+//! The StatefulSet controller: creates and deletes pods with stable names, in order.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/>.
 //!
-//! A pod is made only where its name is free, and its name is free only once the pod before it is gone: of a pod whose node
-//! is not heard of there are never two. A run finds the revisions (`history`), then decides (`steps`) on the pods
-//! (`identity`) and their claims (`claims`), and says how things are (`status`).
+//! A pod is created only once the previous pod with its name is fully deleted, so a pod on an unreachable node is never
+//! duplicated. A run finds the revisions, plans the next steps (`steps`) for the pods (`identity`) and their PVCs
+//! (`claims`), and computes the status (`status`).
 
 use api::kinds::{
     controller_revision::CONTROLLER_REVISION, persistent_volume_claim::PERSISTENT_VOLUME_CLAIM, pod::POD, read::text,
@@ -32,7 +32,7 @@ mod tests;
 use identity::revision_of;
 use steps::Set;
 
-/// The row.
+/// The StatefulSet controller.
 pub const CONTROLLER: Controller = Controller {
     name: NAME,
     account: NAME,
@@ -48,13 +48,13 @@ pub const CONTROLLER: Controller = Controller {
 
 const NAME: &str = "statefulset-controller";
 
-/// Its pods are those that have its name and a number.
+/// A StatefulSet owns only the pods named `<set>-<ordinal>`.
 const CLAIM: Claim = Claim::only(&STATEFUL_SET, |set, pod| identity::ordinal_of(set, pod).is_some()).with_revisions();
 
-/// Label of a revision that has the hash in its name.
+/// The label that holds a revision's hash.
 const HASH_LABEL: &str = "controller.kubernetes.io/hash";
 
-/// The sets that may wait for a claim to be gone.
+/// Enqueues the sets that may be waiting for a PVC's deletion.
 fn of_claims(change: &dyn Change, keys: &mut Vec<Key>) {
     if change.removed() {
         let sets = change.neighbours(&STATEFUL_SET).into_iter().filter(|set| claims::is_of(set, change.name()));
@@ -88,7 +88,7 @@ fn attend(view: &dyn View, set: &Object, now: Timestamp) -> Plan {
     Plan { actions, wake_at: plan.wake_at }
 }
 
-/// Revisions beyond the limit that no pod has and none will have, the oldest first.
+/// Deletes the revisions beyond the history limit that are not in use, oldest first.
 fn outdated(history: &History<'_>, current: &Value, update: &Value, pods: &[Object]) -> Vec<crate::Action> {
     let name = api::meta::name;
     let live = |one: &&Object| name(one) == name(current) || pods.iter().any(|pod| revision_of(pod) == name(one));
@@ -97,7 +97,7 @@ fn outdated(history: &History<'_>, current: &Value, update: &Value, pods: &[Obje
     idle.into_iter().take(surplus).map(drop_revision).collect()
 }
 
-/// The first of its numbers.
+/// Returns the first ordinal.
 fn start(set: &Value) -> i64 {
     count(set, "/spec/ordinals/start")
 }

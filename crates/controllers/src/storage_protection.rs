@@ -1,8 +1,9 @@
-//! Keeps what is in use: claims that pods have, volumes that are bound, and classes of attributes that either has. Their deletion waits for a finalizer, which is
-//! taken off here. Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#storage-object-in-use-protection>.
+//! Removes the protection finalizers of PVCs, PersistentVolumes and VolumeAttributesClasses once they are no longer in
+//! use.
+//! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#storage-object-in-use-protection>.
 //!
-//! The API server puts the finalizers on as objects are made; those that lost theirs get them back. A pod counts from when
-//! it has a node: before, none starts with a claim that is being deleted.
+//! The API server adds the finalizers on creation, and these controllers restore missing ones. Only scheduled pods
+//! count as users, because an unscheduled pod cannot start with a terminating claim.
 
 use api::{
     kinds::{
@@ -24,7 +25,7 @@ use crate::{
     workload::{is_bound, is_controlled_by},
 };
 
-/// The row of claims.
+/// The PVC protection controller.
 pub const CLAIMS: Controller = Controller {
     name: "persistentvolumeclaim-protection-controller",
     account: "pvc-protection-controller",
@@ -36,7 +37,7 @@ pub const CLAIMS: Controller = Controller {
     reconcile: |view, key, _| claim(view, key),
 };
 
-/// The row of volumes.
+/// The PersistentVolume protection controller.
 pub const VOLUMES: Controller = Controller {
     name: "persistentvolume-protection-controller",
     account: "pv-protection-controller",
@@ -45,7 +46,7 @@ pub const VOLUMES: Controller = Controller {
     reconcile: |view, key, _: Timestamp| volume(view, key),
 };
 
-/// The row of classes of attributes.
+/// The VolumeAttributesClass protection controller.
 pub const ATTRIBUTES: Controller = Controller {
     name: "volumeattributesclass-protection-controller",
     account: "volumeattributesclass-protection-controller",
@@ -58,14 +59,14 @@ pub const ATTRIBUTES: Controller = Controller {
     reconcile: |view, key, _| attributes(view, key),
 };
 
-/// The classes that a claim or a volume names no longer.
+/// Enqueues the classes that a claim or volume no longer references.
 fn of_users(change: &dyn Change, keys: &mut Vec<Key>) {
     let named = |object: Option<Object>| object.map(|object| named_by(&object)).unwrap_or_default();
     let now = named(change.after());
     keys.extend(named(change.before()).iter().filter(|name| !now.contains(name)).map(|name| Key::new("", name)));
 }
 
-/// The claims of a pod that stops to use them.
+/// Enqueues the claims of a pod that has shut down.
 fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
     let ends = change.after().is_none_or(|pod| is_shut_down(&pod));
     let Some(pod) = change.before().or_else(|| change.after()).filter(|_| ends) else { return };
@@ -95,20 +96,21 @@ fn attributes(view: &dyn View, key: &Key) -> Plan {
     protect(&VOLUME_ATTRIBUTES_CLASS, &class, volume_attributes_class::PROTECTION, is_used)
 }
 
-/// Whether a pod has a claim: one that it names, or one that was made for it, until it has ended there.
+/// Returns whether a scheduled pod uses the claim. An ephemeral claim counts only if the pod owns it and has not shut
+/// down.
 fn uses(pod: &Value, claim: &Value) -> bool {
     let own = |volume: &&Value| volume.get("ephemeral").is_none() || is_controlled_by(claim, pod) && !is_shut_down(pod);
     let its = |volume: &Value| claim_name(pod, volume).as_deref() == Some(meta::name(claim));
     is_bound(pod) && items(pod, "/spec/volumes").iter().filter(own).any(its)
 }
 
-/// Whether its node is done with a pod, or nobody waits for that.
+/// Returns whether the kubelet has finished with the pod, or the pod was force-deleted.
 fn is_shut_down(pod: &Value) -> bool {
     let grace = pod.pointer("/metadata/deletionGracePeriodSeconds").and_then(Value::as_i64);
     meta::is_being_deleted(pod) && grace == Some(0)
 }
 
-/// Puts the finalizer on what stays, and takes it off what goes and is not used.
+/// Adds the finalizer to a live object, and removes it from an unused terminating one.
 fn protect(kind: &'static Kind, object: &Value, finalizer: &str, is_used: impl FnOnce() -> bool) -> Plan {
     let has = meta::finalizers(object).any(|one| one == finalizer);
     if has != meta::is_being_deleted(object) || has && is_used() {
@@ -158,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_stays_while_a_pod_has_it() {
+    fn protects_claim_used_by_pod() {
         let named = || json!({ "name": "v", "persistentVolumeClaim": { "claimName": "p-v" } });
         let made = || json!({ "name": "v", "ephemeral": { "volumeClaimTemplate": {} } });
         let going = || object(&[OWN, "x"], true, "Bound");
@@ -185,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_stays_while_it_is_bound() {
+    fn protects_bound_volume() {
         let check = |volume: Value, expect: &[&str]| {
             let world = World::default().with(&PERSISTENT_VOLUME, "", "v", volume);
             assert_eq!(world.told(&VOLUMES, &Key::new("", "v")), expect);
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_class_of_attributes_stays_while_a_claim_or_volume_names_it() {
+    fn protects_referenced_attributes_class() {
         let own = [volume_attributes_class::PROTECTION];
         let check = |kind, user: Value, expect: &[&str]| {
             let world = World::default().with(&VOLUME_ATTRIBUTES_CLASS, "", "a", object(&own, true, ""));
@@ -220,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_goes_wakes_its_claims() {
+    fn pod_deletion_enqueues_claims() {
         let volume = json!({ "name": "v", "persistentVolumeClaim": { "claimName": "c" } });
         let pod = || Some(pod("n1", volume.clone(), json!({})));
         assert_eq!(World::keys(&CLAIMS, &POD, "n", "p", pod(), None), [Key::new("n", "c")]);

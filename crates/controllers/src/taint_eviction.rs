@@ -1,8 +1,8 @@
-//! Deletes pods from nodes whose NoExecute taints they do not tolerate, or no longer.
+//! Evicts pods from nodes whose NoExecute taints they do not tolerate, or no longer tolerate.
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/>.
 //!
-//! A pod of an unreachable node is only marked: it is gone once its kubelet says so. Nodes that are lost lose their
-//! pods at upstream's pace (`pace`).
+//! A pod on an unreachable node is only marked for deletion; it is removed once its kubelet confirms. Evictions from
+//! unhealthy nodes are rate-limited as upstream (`rate_limit`).
 
 mod pace;
 pub(crate) mod tolerance;
@@ -26,7 +26,7 @@ use crate::{
     workload::News,
 };
 
-/// The row.
+/// The taint eviction controller.
 pub const CONTROLLER: Controller = Controller {
     name: "taint-eviction",
     account: "node-controller",
@@ -35,10 +35,10 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// The taint of a node that is not heard.
+/// The taint of an unreachable node.
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
-/// A node's key decides about all its pods, so it is woken only by one that comes to it or tolerates something else.
+/// A node's key handles all its pods, so enqueue it only when a pod is bound to it or changes its tolerations.
 fn pods(change: &dyn Change, keys: &mut Vec<Key>) {
     let Some(pod) = change.after() else { return };
     let node = text(&pod, "/spec/nodeName");
@@ -60,7 +60,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     if taints.is_empty() {
         return plan;
     }
-    // It looks at all nodes, and each that joins is tainted for a moment.
+    // Lazy, because this lists all nodes and every joining node is briefly tainted.
     let earliest = LazyCell::new(|| pace::earliest(view, &node, &taints, now));
     for pod in view.by_index(&POD, NODE_INDEX, &key.name).filter(|pod| !meta::is_being_deleted(pod)) {
         match Tolerance::of(&pod, &taints) {
@@ -79,13 +79,14 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     plan
 }
 
-/// A taint for silence counts only while this leader does not hear the node either.
+/// Returns whether a taint evicts. The unreachable taint is ignored while this leader can reach the node.
 fn evicts(view: &dyn View, key: &Key, taint: &Value) -> bool {
     let heard = view.cluster().member(&key.name).is_some_and(|member| member.silent.is_none());
     text(taint, "/effect") == "NoExecute" && !(heard && text(taint, "/key") == UNREACHABLE)
 }
 
-/// The earliest time to act on silence, by this leader's own measure: `timeAdded` is another clock's, which may be wrong.
+/// Returns the earliest eviction time by this leader's own record of the outage. `timeAdded` comes from another clock,
+/// which may be wrong.
 fn heard_until(view: &dyn View, key: &Key, pod: &Value, taints: &[&Value]) -> Timestamp {
     let silence = view.cluster().member(&key.name).and_then(|member| member.silent);
     match (silence, Tolerance::wait(pod, taints)) {
@@ -94,7 +95,7 @@ fn heard_until(view: &dyn View, key: &Key, pod: &Value, taints: &[&Value]) -> Ti
     }
 }
 
-/// What is said of pods that go, by whoever has them go.
+/// The Event and condition texts of an evicting controller.
 pub(crate) struct Manager {
     pub(crate) event: &'static str,
     pub(crate) component: &'static str,
@@ -109,7 +110,7 @@ const MANAGER: Manager = Manager {
     message: "Taint manager: deleting due to NoExecute taint",
 };
 
-/// Deletes a pod, which says why.
+/// Deletes a pod, with an Event and a DisruptionTarget condition.
 pub(crate) fn evict(pod: &Value, now: Timestamp, by: &Manager) -> [Action; 3] {
     let mut condition = json!({
         "type": "DisruptionTarget", "status": "True", "reason": by.reason, "message": by.message,
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_go_when_their_toleration_ends() {
+    fn evicts_when_toleration_expires() {
         let exists = |seconds: Value| json!([{ "key": "k", "operator": "Exists", "tolerationSeconds": seconds }]);
         let own = || taint("k", "NoExecute");
         check(&world(own(), json!([]), None), true, None);
@@ -172,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_wakes_its_node_when_it_comes_or_tolerates_something_else() {
+    fn binding_or_toleration_change_enqueues_node() {
         let pod = |node: &str, key: &str, phase: &str| json!({ "spec": { "nodeName": node, "tolerations": [{ "key": key }] }, "status": { "phase": phase } });
         let rows = [
             (None, true),
@@ -187,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_counts_only_as_long_as_this_leader_heard_nothing() {
+    fn counts_outage_by_this_leaders_clock() {
         let unreachable = || taint(UNREACHABLE, "NoExecute");
         let ten = json!([{ "key": UNREACHABLE, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 5 }]);
         check(&world(unreachable(), ten.clone(), Some(-5)), true, None);

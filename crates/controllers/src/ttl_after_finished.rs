@@ -1,4 +1,4 @@
-//! Deletes Jobs, with their pods, some time after they have ended.
+//! Deletes finished Jobs and their pods after `ttlSecondsAfterFinished`.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/ttlafterfinished/>.
 
 use api::{
@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::{Action, Controller, Key, Kinds, Plan, Preconditions, Propagation, Target, View, Watch, change};
 
-/// The row.
+/// The TTL-after-finished controller.
 pub const CONTROLLER: Controller = Controller {
     name: "ttl-after-finished-controller",
     account: "ttl-after-finished-controller",
@@ -28,12 +28,12 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     if at > now {
         return Plan { actions: Vec::new(), wake_at: Some(at) };
     }
-    // Only as it is: its time may be changed until the last moment.
+    // Delete only the observed version, because the TTL can be extended at any time.
     let (target, only) = (Target::of(&JOB, &job), Preconditions::unchanged(&job));
     Plan { actions: vec![Action::Delete { target, only, propagation: Some(Propagation::Foreground) }], wake_at: None }
 }
 
-/// When a Job that has ended is to go.
+/// Returns when the Job expires, or `None` if it is unfinished or has no TTL.
 fn ends_at(job: &Value) -> Option<Timestamp> {
     let seconds = job.pointer("/spec/ttlSecondsAfterFinished").and_then(Value::as_i64)?;
     let ended = |one: &&Value| matches!(text(one, "/type"), "Complete" | "Failed") && text(one, "/status") == "True";
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_ended_goes_when_its_time_has_come() {
+    fn deletes_finished_jobs_after_ttl() {
         let gone: &[&str] = &["delete jobs n/j Foreground"];
         check(json!(10), "Complete", 109, &[], Some(110));
         check(json!(10), "Complete", 110, gone, None);

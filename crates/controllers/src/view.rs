@@ -1,4 +1,4 @@
-//! What deciders see: all objects at one revision. Main type: [`View`].
+//! The reconcilers' input: a snapshot of all objects at one revision.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -10,91 +10,92 @@ use jiff::Timestamp;
 use routing::gateway::Judge;
 use serde_json::Value;
 
-/// A stored object, `apiVersion`, `kind` and `resourceVersion` included. Decoded once, shared, never changed.
+/// A stored object, including `apiVersion`, `kind` and `resourceVersion`. It is decoded once, shared and immutable.
 pub type Object = Arc<Value>;
 
-/// Facts about the cluster that are no objects.
+/// Cluster state that is not stored in API objects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
-    /// The CA that API servers' certificates are signed by, in PEM.
+    /// The CA that signs the API servers' certificates, in PEM.
     pub root_ca_pem: String,
-    /// Its members.
+    /// The cluster's members.
     pub members: Vec<Member>,
-    /// Addresses at which every node answers names, one a family that the cluster was founded with.
+    /// The DNS addresses that every node serves: one for each IP family that the cluster was created with.
     pub dns: Vec<IpAddr>,
 }
 
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its id, as the annotation [`MEMBER_ID`](api::kinds::node::MEMBER_ID) of its Node has it.
+    /// The member ID, as in the [`MEMBER_ID`](api::kinds::node::MEMBER_ID) annotation of its Node.
     pub id: String,
     /// The name of its Node, if it runs pods.
     pub name: String,
-    /// Where its API endpoint listens.
+    /// The addresses of its API server.
     pub api_addresses: Vec<SocketAddr>,
-    /// Set while its control process is not heard of.
+    /// Set while its control process is unreachable.
     pub silent: Option<Silence>,
 }
 
-/// What is known of a member that is not heard.
+/// The state of a member whose control process is unreachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Silence {
-    /// Since when, by the clock of whoever decides; measured by monotonic time.
+    /// When the outage began, on the leader's clock. The elapsed time is measured monotonically.
     pub since: Timestamp,
-    /// Packets still pass to its data plane: only its control process is away, as during an upgrade. Its pods serve.
+    /// Whether the data plane still responds. If so, only the control process is down, as during an upgrade, and the
+    /// pods keep serving.
     pub reachable: bool,
 }
 
 impl Cluster {
-    /// The member of this name.
+    /// Returns the member with this name.
     #[must_use]
     pub fn member(&self, name: &str) -> Option<&Member> {
         self.members.iter().find(|member| member.name == name)
     }
 }
 
-/// A read-only snapshot at one revision. Objects are decoded when they are asked for: iterators are lazy.
+/// A read-only snapshot at one revision. Iterators decode objects lazily.
 pub trait View {
-    /// The revision seen.
+    /// Returns the snapshot's revision.
     fn revision(&self) -> u64;
 
-    /// One object; `namespace` is empty for a cluster-wide one.
+    /// Returns one object. `namespace` is empty for a cluster-scoped kind.
     fn get(&self, kind: &Kind, namespace: &str, name: &str) -> Option<Object>;
 
-    /// Objects of a kind in one namespace (empty: in all), in the order of their keys.
+    /// Lists the objects of a kind in key order. An empty `namespace` means all namespaces.
     fn list<'a>(&'a self, kind: &'a Kind, namespace: &'a str) -> Box<dyn Iterator<Item = Object> + 'a>;
 
-    /// Objects of a kind in one namespace that have all of these labels; the others need not be decoded.
+    /// Lists the objects in a namespace that have all these labels. Implementations can skip decoding the others.
     fn labelled<'a>(&'a self, kind: &'a Kind, namespace: &'a str, labels: &'a [(&'a str, &'a str)]) -> Vec<Object> {
         let fits = |object: &Object| labels.iter().all(|(key, value)| api::meta::label(object, key) == Some(value));
         self.list(kind, namespace).filter(fits).collect()
     }
 
-    /// Objects of a kind in all namespaces with this value of a field that clients can select by; the others need not be decoded.
+    /// Lists the objects in all namespaces that match a field selector. Implementations can skip decoding the others.
     fn selected(&self, kind: &Kind, field: &str, value: &str) -> Vec<Object> {
         let fits = |object: &Object| kind.fields.iter().any(|row| row.stored == field && row.value(object) == value);
         self.list(kind, "").filter(fits).collect()
     }
 
-    /// Objects of any kind with an `ownerReferences` entry of this UID.
+    /// Lists the objects of any kind that have an owner reference with this UID.
     fn by_owner<'a>(&'a self, uid: &'a str) -> Box<dyn Iterator<Item = Object> + 'a>;
 
-    /// Objects of a kind found by one of its [`Kind::indexes`].
+    /// Looks up objects by one of the [`Kind::indexes`].
     fn by_index<'a>(&'a self, kind: &'a Kind, index: &'a str, value: &'a str) -> Box<dyn Iterator<Item = Object> + 'a>;
 
-    /// The kinds that are served.
+    /// Returns the catalog of served kinds.
     fn catalog(&self) -> &Catalog;
 
-    /// Facts about the cluster.
+    /// Returns the cluster state.
     fn cluster(&self) -> &Cluster;
 
-    /// What follows from all Gateways and their routes, at this revision or soon.
+    /// Returns the evaluation of all Gateways and routes. It may briefly differ from this revision.
     fn judge(&self) -> Judge {
         Judge::default()
     }
 
-    /// Why the last plan for this key was not carried out, in the API's words; `None` if it was.
+    /// Returns the API error of this key's last plan, or `None` if it succeeded.
     fn failure(&self) -> Option<&str> {
         None
     }

@@ -1,4 +1,4 @@
-//! What controllers of workloads share: when a pod counts as what, whose it is, names, and news for people.
+//! Helpers shared by the workload controllers: pod states, ownership, generated names and Events.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>.
 
 use api::{
@@ -17,16 +17,16 @@ use crate::{Action, Event, Patch, Preconditions, Target, View, view::Object};
 
 pub(crate) mod claim;
 
-/// Letters of names that are made: no vowels, so that they spell nothing.
+/// The alphabet of generated names. It has no vowels, so they cannot spell words.
 const LETTERS: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
 
-/// Letters at the end of the name of a pod.
+/// The length of a generated pod name suffix.
 const SUFFIX: usize = 5;
 
-/// Bytes of a name before letters are added to it, the dash included: made names stay labels, which hostnames must be.
+/// The maximum length of a name prefix, including the dash. Generated names must be DNS labels to serve as hostnames.
 const STEM_BYTES: usize = 63 - SUFFIX;
 
-/// FNV-1a, 32 bits: names are made of it, so it never changes.
+/// A 32-bit FNV-1a hash. Object names depend on it, so it must never change.
 #[derive(Clone, Copy)]
 pub(crate) struct Hash(u32);
 
@@ -39,12 +39,12 @@ impl Hash {
         Self(bytes.as_ref().iter().fold(self.0, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)))
     }
 
-    /// Its decimal digits in letters that are safe in names.
+    /// Encodes the hash's decimal digits in the name alphabet.
     pub(crate) fn name(self) -> String {
         self.0.to_string().bytes().map(|digit| char::from(LETTERS[usize::from(digit) % LETTERS.len()])).collect()
     }
 
-    /// One of so many; `None` of none.
+    /// Maps the hash to an index below `count`, or `None` if `count` is 0.
     pub(crate) fn below(self, count: usize) -> Option<usize> {
         (self.0 as usize).checked_rem(count)
     }
@@ -55,14 +55,14 @@ impl Hash {
     }
 }
 
-/// A name that no object of this kind has: the owner's, a dash and letters that depend on the revision seen, so that a plan
-/// that is carried out twice makes the same object.
+/// Generates an unused name from the owner's name. The suffix depends on the view's revision, so applying a plan twice
+/// creates the same object.
 pub(crate) fn fresh_name(view: &dyn View, kind: &Kind, owner: &Value, at: usize) -> String {
     let stem: String = format!("{}-", meta::name(owner)).chars().take(STEM_BYTES).collect();
     fresh_name_from(view, kind, owner, &stem, at)
 }
 
-/// The same with a start of its own, which leaves room for the letters.
+/// Like [`fresh_name`], with a custom prefix that must leave space for the suffix.
 pub(crate) fn fresh_name_from(view: &dyn View, kind: &Kind, owner: &Value, stem: &str, at: usize) -> String {
     let start = Hash::new().add(meta::uid(owner)).add(view.revision().to_string()).add(at.to_string());
     let names = (0u8..=u8::MAX).map(|salt| format!("{stem}{}", start.add([0, salt]).suffix()));
@@ -71,7 +71,7 @@ pub(crate) fn fresh_name_from(view: &dyn View, kind: &Kind, owner: &Value, stem:
     names.next().unwrap_or_else(|| format!("{stem}{}", start.name()))
 }
 
-/// A refusal that names what was to be made only by the start of its name, so that it is the same each time.
+/// Strips the generated suffix from an object name in an error message, so that the message is the same on every retry.
 pub(crate) fn without_made_name(why: &str, owner: &Value) -> String {
     let start: String = format!("\"{}-", meta::name(owner)).chars().take(STEM_BYTES + 1).collect();
     let Some(at) = why.find(&start).map(|at| at + start.len()) else { return why.to_owned() };
@@ -82,24 +82,24 @@ pub(crate) fn without_made_name(why: &str, owner: &Value) -> String {
     format!("{}{}", &why[..at], &why[at + made..])
 }
 
-/// Whether a pod is there to stay: neither ended nor being deleted.
+/// Returns whether a pod is neither terminal nor being deleted.
 pub(crate) fn is_active(pod: &Value) -> bool {
     !pod::is_terminal(pod) && !meta::is_being_deleted(pod)
 }
 
-/// Whether a pod is on its way out but not gone.
+/// Returns whether a pod is being deleted but is not yet terminal.
 pub(crate) fn is_terminating(pod: &Value) -> bool {
     !pod::is_terminal(pod) && meta::is_being_deleted(pod)
 }
 
-/// Since when a pod is ready: `None` where it is not, the past where it does not say.
+/// Returns when a pod became ready, or `None` if it is not ready. A missing timestamp counts as the distant past.
 pub(crate) fn ready_since(pod: &Value) -> Option<Timestamp> {
     let ready = condition::of(pod, "Ready")?;
     let since = || meta::parse_time(text(ready, "/lastTransitionTime")).unwrap_or(Timestamp::MIN);
     (text(ready, "/status") == "True").then(since)
 }
 
-/// When a ready pod has been so for long enough.
+/// Returns when a ready pod becomes available.
 pub(crate) fn available_at(pod: &Value, min_ready_seconds: i64) -> Option<Timestamp> {
     let since = ready_since(pod)?;
     if min_ready_seconds == 0 {
@@ -108,18 +108,18 @@ pub(crate) fn available_at(pod: &Value, min_ready_seconds: i64) -> Option<Timest
     Some(since.saturating_add(SignedDuration::from_secs(min_ready_seconds)).unwrap_or(Timestamp::MAX))
 }
 
-/// Whether the owner with `controller: true` is this object.
+/// Returns whether `owner` is the object's controller.
 pub(crate) fn is_controlled_by(object: &Value, owner: &Value) -> bool {
     meta::controller_of(object).is_some_and(|reference| text(reference, "/uid") == meta::uid(owner))
 }
 
-/// Objects of a kind that this object controls.
+/// Returns the objects of a kind that `owner` controls.
 pub(crate) fn controlled(view: &dyn View, kind: &Kind, owner: &Value) -> Vec<Object> {
     let of_kind = |object: &Object| meta::kind(object) == kind.kind && meta::api_version(object) == kind.api_version();
     view.by_owner(meta::uid(owner)).filter(|one| of_kind(one) && is_controlled_by(one, owner)).collect()
 }
 
-/// The reference by which a controller owns what it makes.
+/// Returns a controller owner reference to `owner`.
 pub(crate) fn owner_reference(owner: &Value) -> Value {
     json!({
         "apiVersion": meta::api_version(owner), "kind": meta::kind(owner), "name": meta::name(owner),
@@ -127,19 +127,19 @@ pub(crate) fn owner_reference(owner: &Value) -> Value {
     })
 }
 
-/// Labels, sorted by key, as selectors want them.
+/// Returns the labels sorted by key, as selectors require.
 pub(crate) fn labels(object: &Value) -> Vec<(&str, &str)> {
     meta::labels(object).collect()
 }
 
-/// Takes an orphan.
+/// Adds `owner` as the orphan's controller.
 pub(crate) fn adopt(kind: &'static Kind, orphan: &Value, owner: &Value) -> Action {
     let mut owners = meta::owner_references(orphan).to_vec();
     owners.push(owner_reference(owner));
     owned_by(kind, orphan, owners)
 }
 
-/// Lets go what is selected no longer.
+/// Removes the owner reference from an object that no longer matches.
 pub(crate) fn release(kind: &'static Kind, object: &Value, owner: &Value) -> Action {
     let others = meta::owner_references(object).iter().filter(|one| text(one, "/uid") != meta::uid(owner));
     owned_by(kind, object, others.cloned().collect())
@@ -155,12 +155,12 @@ fn owned_by(kind: &'static Kind, object: &Value, owners: Vec<Value>) -> Action {
     }
 }
 
-/// How many pods to make now of those that are missing: twice as many as the time before, and one where that failed.
+/// Returns the slow-start batch size. It doubles each run, and is one after a failure.
 pub(crate) fn batch(there: usize, missing: usize, failed: bool) -> usize {
     missing.min(if failed { 1 } else { there + 1 })
 }
 
-/// A pod from an owner's template.
+/// Creates a pod from its owner's template.
 pub(crate) fn pod_of(owner: &Value, template: &Value, name: String) -> Action {
     let mut metadata = json!({ "name": name, "ownerReferences": [owner_reference(owner)] });
     metadata["generateName"] = format!("{}-", meta::name(owner)).into();
@@ -174,7 +174,7 @@ pub(crate) fn pod_of(owner: &Value, template: &Value, name: String) -> Action {
     Action::Create { kind: &POD, namespace, object: json!({ "metadata": metadata, "spec": spec }) }
 }
 
-/// News that are yet to be told of an object.
+/// An Event that is not yet attached to an object.
 #[derive(Clone, Debug)]
 pub(crate) struct News {
     pub(crate) severity: &'static str,
@@ -191,14 +191,14 @@ impl News {
         Self { severity: "Warning", reason, message }
     }
 
-    /// Tells it of an object, in the name of a controller.
+    /// Returns the action that records this Event for an object.
     pub(crate) fn tell(self, about: &Value, component: &'static str) -> Action {
         let Self { severity, reason, message } = self;
         Action::Event(Event { about: about.clone(), component, severity, reason, message })
     }
 }
 
-/// Writes a status that differs from the present one. Zeros are left out but where they are asked for.
+/// Writes the status if it differs from the stored one.
 pub(crate) fn write_status(kind: &'static Kind, object: &Value, status: Value) -> Option<Action> {
     if object.get("status") == Some(&status) {
         return None;
@@ -208,7 +208,7 @@ pub(crate) fn write_status(kind: &'static Kind, object: &Value, status: Value) -
     Some(Action::Update { kind, part: "status", object: new })
 }
 
-/// Sets a number of a status; 0 is left out, as in stored objects.
+/// Sets a count in a status. Zero is omitted, as in stored objects.
 pub(crate) fn set_count(status: &mut Value, field: &str, count: i64) {
     let Some(status) = status.as_object_mut() else { return };
     if count == 0 {
@@ -218,22 +218,22 @@ pub(crate) fn set_count(status: &mut Value, field: &str, count: i64) {
     }
 }
 
-/// Ends a pod, and tells of it.
+/// Deletes a pod, then records the Event.
 pub(crate) fn end_pod(pod: &Value, news: Action) -> Action {
     Action::Delete { target: Target::of(&POD, pod), only: Preconditions::uid(pod), propagation: None }.then(news)
 }
 
-/// Whether a pod's spec was bound to a node.
+/// Returns whether a pod is bound to a node.
 pub(crate) fn is_bound(pod: &Value) -> bool {
     !text(pod, "/spec/nodeName").is_empty()
 }
 
-/// The earlier of two times to be woken.
+/// Returns the earlier of two wake-up times.
 pub(crate) fn sooner(one: Option<Timestamp>, other: Option<Timestamp>) -> Option<Timestamp> {
     one.into_iter().chain(other).min()
 }
 
-/// Whether an object is held back by its owner (`spec.paused`).
+/// Returns whether `spec.paused` is set.
 pub(crate) fn is_paused(object: &Value) -> bool {
     is_true(object, "/spec/paused")
 }

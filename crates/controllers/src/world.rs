@@ -1,4 +1,4 @@
-//! A View for tests: objects in a map, and plans told in one line per action. Main type: [`World`].
+//! An in-memory `View` for tests. It describes plans with one line per action.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -39,12 +39,12 @@ impl Default for World {
     }
 }
 
-/// An object whose deletion has begun.
+/// Returns a terminating object.
 pub(crate) fn dying(finalizers: &[&str]) -> Value {
     json!({ "metadata": { "deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": finalizers } })
 }
 
-/// The object with what every stored one has; its UID is `u-<name>`.
+/// Fills in the metadata of a stored object. The UID is `u-<name>`.
 fn complete(kind: &Kind, namespace: &str, name: &str, mut object: Value) -> Value {
     object["apiVersion"] = kind.api_version().into();
     object["kind"] = kind.kind.into();
@@ -82,22 +82,22 @@ impl World {
     }
 
     pub(crate) fn object(&self, kind: &'static Kind, namespace: &str, name: &str) -> Object {
-        self.get(kind, namespace, name).unwrap_or_else(|| panic!("{} {namespace}/{name} is there", kind.plural))
+        self.get(kind, namespace, name).unwrap_or_else(|| panic!("{} {namespace}/{name} does not exist", kind.plural))
     }
 
     pub(crate) fn judged(self, judge: Judge) -> Self {
         Self { judge, ..self }
     }
 
-    /// The last plan failed, with these words.
+    /// Simulates that the last plan failed with this error.
     pub(crate) fn failed(mut self, why: &str) -> Self {
         self.failure = Some(why.into());
         self
     }
 
-    /// At this time, in seconds since 1970.
+    /// Sets the time, in seconds since the Unix epoch.
     pub(crate) fn at(mut self, second: i64) -> Self {
-        self.now = Timestamp::from_second(second).expect("a second in this age");
+        self.now = Timestamp::from_second(second).expect("a valid timestamp");
         self
     }
 
@@ -105,12 +105,12 @@ impl World {
         (controller.reconcile)(self, key, self.now)
     }
 
-    /// What a controller wants done for a key.
+    /// Describes the actions that a controller plans for a key.
     pub(crate) fn told(&self, controller: &Controller, key: &Key) -> Vec<String> {
         each(self.plan(controller, key).actions).iter().map(tell).collect()
     }
 
-    /// The keys that a change wakes where nothing else is.
+    /// Returns the keys that a change enqueues in an empty world.
     pub(crate) fn keys(
         controller: &Controller,
         kind: &'static Kind,
@@ -122,7 +122,7 @@ impl World {
         Self::default().woken(controller, kind, namespace, name, old, new)
     }
 
-    /// The keys that a change wakes.
+    /// Returns the keys that a change enqueues.
     pub(crate) fn woken(
         &self,
         controller: &Controller,
@@ -142,7 +142,7 @@ impl World {
     }
 }
 
-/// Actions one by one, those that come after others too.
+/// Flattens chained actions.
 fn each(actions: Vec<Action>) -> Vec<Action> {
     let both = |action: Action| {
         let (first, second) = action.parted();

@@ -1,5 +1,5 @@
-//! `docs/compatibility.md` tells what is served: one row a kind, no kind or verb more or less. Held true against the kinds table, which
-//! drives routes and discovery, and against [`CONTROLLERS`]. Its rows of kubectl are held true by `tests/cluster`.
+//! Checks that the API coverage page lists exactly the served kinds and verbs, and the controllers in [`CONTROLLERS`].
+//! The kinds table also drives routing and discovery. `tests/cluster` checks the page's kubectl rows.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,16 +8,16 @@ use std::path::Path;
 use api::kinds::{ALL_VERBS, KINDS, Kind};
 use controllers::CONTROLLERS;
 
-/// What, what of it works, what is missing.
+/// The columns: the subject, what works and what is missing.
 const COLUMNS: usize = 3;
 
-/// How the row of a command begins.
+/// The prefix of a kubectl row.
 const COMMAND: &str = "`kubectl ";
 
-/// How a row of feature gates begins; they are held true by `tests/cluster/tests/gates.rs`.
+/// The prefix of a feature gate row. `tests/cluster/tests/gates.rs` checks those.
 const GATES: &str = "gates: ";
 
-/// How the line of the controllers begins.
+/// The prefix of the line that lists the controllers.
 const LISTED: &str = "- Controllers: ";
 
 fn page() -> String {
@@ -25,7 +25,7 @@ fn page() -> String {
     fs::read_to_string(path).expect("docs/reference/api-coverage.md")
 }
 
-/// The rows of the table, a cell each.
+/// Returns the table's rows as cells.
 fn rows() -> Vec<Vec<String>> {
     let page = page();
     let with_next = page.lines().zip(page.lines().skip(1).chain([""]));
@@ -34,7 +34,7 @@ fn rows() -> Vec<Vec<String>> {
     rows.map(cells).collect()
 }
 
-/// What a row must say: group, version and kind; verbs and parts.
+/// Returns a kind's expected cells: group, version and kind, then verbs and subresources.
 fn decided(kind: &Kind) -> Vec<String> {
     let verbs = if kind.verbs == ALL_VERBS { "all".to_owned() } else { kind.verbs.join(" ") };
     let parts = kind.subresources.iter().map(|part| format!("`{}` ({})", part.name, part.verbs.join(" ")));
@@ -44,17 +44,17 @@ fn decided(kind: &Kind) -> Vec<String> {
 }
 
 #[test]
-fn every_kind_served_is_told_with_its_verbs_and_parts_and_none_else() {
+fn documents_exactly_the_served_kinds() {
     let kinds = rows().into_iter().filter(|row| ![COMMAND, GATES].iter().any(|start| row[0].starts_with(start)));
     let told: Vec<Vec<String>> = kinds.map(|row| row[..COLUMNS - 1].to_vec()).collect();
     let served: Vec<Vec<String>> = KINDS.iter().map(|kind| decided(kind)).collect();
     for row in &served {
-        assert!(told.contains(row), "docs/compatibility.md should have a row that begins\n| {} |", row.join(" | "));
+        assert!(told.contains(row), "the API coverage page needs a row that begins with\n| {} |", row.join(" | "));
     }
     for row in &told {
-        assert!(served.contains(row), "docs/compatibility.md tells what is not served\n| {} |", row.join(" | "));
+        assert!(served.contains(row), "the API coverage page lists something that is not served\n| {} |", row.join(" | "));
     }
-    assert_eq!(told.len(), served.len(), "a kind is told twice");
+    assert_eq!(told.len(), served.len(), "a kind is listed twice");
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn every_row_is_complete() {
 }
 
 #[test]
-fn every_controller_is_told_and_none_else() {
+fn documents_exactly_the_built_in_controllers() {
     let page = page();
     let told = page.lines().find_map(|line| line.strip_prefix(LISTED)).expect("a line of controllers");
     let told: BTreeSet<&str> = told.trim_end_matches('.').split(", ").collect();

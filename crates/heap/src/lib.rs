@@ -1,59 +1,61 @@
-//! How much memory a process keeps that it does not use. Main functions: [`settle`], [`trim`], [`leave_program`]. The only crate of ours with unsafe
-//! code.
+//! Returns unused memory to the OS. This is the only crate in Mesh with unsafe code.
 //!
-//! glibc gives threads eight heaps for each core, and each keeps what its busiest moment took. Spec:
+//! By default glibc creates up to eight arenas per core, and each retains its peak size. See
 //! <https://www.gnu.org/software/libc/manual/html_node/Malloc-Tunable-Parameters.html>.
 
 use std::ops::Range;
 
-/// Bytes from which on an allocation is one of the kernel's, which has it back at once. By itself glibc would raise this to 32 MiB with the
-/// first large list that a client asks for.
+/// Allocations of at least this size use `mmap` and are returned to the kernel when freed. By default glibc would raise
+/// the threshold, up to 32 MiB, with the first large list request.
 #[cfg(target_env = "gnu")]
 const MAPPED_BYTES: libc::c_int = 256 << 10;
 
-/// Bytes at the end of a heap that it may keep.
+/// The free space that an arena may keep at its top, in bytes.
 #[cfg(target_env = "gnu")]
 const KEPT_BYTES: libc::c_int = 512 << 10;
 
-/// Has this process give back what it does not use. To be called before there are other threads; where the C library is another, nothing happens.
+/// Configures glibc's allocator to release unused memory. Call this before starting other threads. It does nothing with
+/// other C libraries.
 pub fn settle() {
     #[cfg(target_env = "gnu")]
     {
-        // One for each core is what can be in use at a time.
+        // At most one arena per core can be in use at a time.
         let heaps = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let heaps = libc::c_int::try_from(heaps).unwrap_or(libc::c_int::MAX);
         let settings =
             [(libc::M_ARENA_MAX, heaps), (libc::M_MMAP_THRESHOLD, MAPPED_BYTES), (libc::M_TRIM_THRESHOLD, KEPT_BYTES)];
         for (setting, value) in settings {
-            // A setting that is refused leaves what was.
-            // SAFETY: `mallopt` takes two numbers and touches no memory of ours; no other thread allocates yet.
+            // A rejected setting keeps its previous value.
+            // SAFETY: `mallopt` takes two integers and touches no Rust memory. No other thread is allocating yet.
             #[allow(unsafe_code)]
             let _ = unsafe { libc::mallopt(setting, value) };
         }
     }
 }
 
-/// Gives back free pages in the midst of the heaps, too. Whoever allocates meanwhile waits.
+/// Releases free pages in the middle of the arenas too. Concurrent allocations block meanwhile.
 pub fn trim() {
     #[cfg(target_env = "gnu")]
-    // SAFETY: `malloc_trim` takes a number, locks each heap, and touches only what is free.
+    // SAFETY: `malloc_trim` takes an integer, locks each arena, and touches only free memory.
     #[allow(unsafe_code)]
     let _ = unsafe { libc::malloc_trim(0) };
 }
 
-/// Gives back the program's own code and tables, a part of which is needed only to start: what is used again comes from its file.
+/// Drops the binary's resident code and read-only data, part of which is needed only at startup. Pages that are used
+/// again are reloaded from the file.
 pub fn leave_program() {
     let Ok(maps) = std::fs::read_to_string("/proc/self/maps") else { return };
     for range in unchanged(&maps, leave_program as fn() as usize) {
         let start = std::ptr::with_exposed_provenance_mut(range.start);
-        // Where the kernel refuses, all stays as it was.
-        // SAFETY: nobody has written to these pages, so that they come back from the file as they were.
+        // If the kernel rejects the call, nothing changes.
+        // SAFETY: these pages were never written, so they are reloaded from the file with the same contents.
         #[allow(unsafe_code)]
         let _ = unsafe { libc::madvise(start, range.len(), libc::MADV_DONTNEED) };
     }
 }
 
-/// The code around this address, and the beginning of its file where that lies just before it. What is read-only behind it the loader wrote to.
+/// Returns the code mapping that contains `address`, and the start of its file if that is mapped just before it.
+/// Read-only mappings after the code are excluded, because the loader has written to them.
 fn unchanged(maps: &str, address: usize) -> Vec<Range<usize>> {
     let all: Vec<_> = maps.lines().filter_map(mapping).collect();
     let is_code = |(range, [rights, ..]): &(Range<usize>, [&str; 4])| *rights == "r-xp" && range.contains(&address);
@@ -63,7 +65,7 @@ fn unchanged(maps: &str, address: usize) -> Vec<Range<usize>> {
     head.map(|(range, _)| range.clone()).into_iter().chain([code]).collect()
 }
 
-/// A line of `proc_pid_maps(5)`: its range; rights, offset, device and inode.
+/// Parses a line of `proc_pid_maps(5)` into its range and its permissions, offset, device and inode.
 fn mapping(line: &str) -> Option<(Range<usize>, [&str; 4])> {
     let mut fields = line.split_whitespace();
     let (start, end) = fields.next()?.split_once('-')?;
@@ -76,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_as_in_its_file_is_given_back_and_comes_back() {
+    fn releases_only_unmodified_file_pages() {
         let maps = std::fs::read_to_string("/proc/self/maps").expect("a map");
         assert!(!unchanged(&maps, leave_program as fn() as usize).is_empty());
         leave_program();

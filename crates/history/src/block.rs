@@ -1,8 +1,8 @@
-//! Figures of some time, as they lie in a file and go between nodes. Main type: [`Block`].
+//! A block of samples over a time range, as stored in files and sent between nodes.
 //!
-//! All figures of a machine are taken at the same ticks, so each has only its values. Form: `MESHFIG1`; the length and the checksum (CRC-32C)
-//! of two parts, 4 bytes each, the lowest first; the parts, each compressed: what there is, and its values. Who wants some figures reads
-//! the second part only where they are in it.
+//! All series of a node are sampled at the same ticks, so each stores only its values. The format is `MESHFIG1`, then
+//! the length and CRC-32C of two parts (4 bytes each, little-endian), then the two compressed parts: the index and the
+//! values. A reader decompresses the values only if the index has a matching series.
 
 use std::collections::HashMap;
 use std::io::Read;
@@ -12,67 +12,67 @@ use crate::{
     numbers::{folded, read_number, read_values, unfolded, write_number, write_values},
 };
 
-/// Names and values, sorted by name; `__name__` is the figure's own.
+/// Label names and values, sorted by name. `__name__` is the metric name.
 pub type Labels = Vec<(String, String)>;
 
-/// A figure of one moment: its [`Labels`] and its value.
+/// A sample: its [`Labels`] and its value.
 pub type Figure<'a> = (Vec<(&'a str, &'a str)>, f64);
 
 const MAGIC: &[u8; 8] = b"MESHFIG1";
 
-/// Bytes before the parts.
+/// Size of the header.
 pub(crate) const HEAD_BYTES: usize = 24;
 
-/// How much work goes into a part.
+/// The zstd compression level.
 const LEVEL: i32 = 3;
 
-/// Bytes of a part, whatever it was compressed to: a thousand pods' hour has a tenth.
+/// Maximum decompressed size of a part. An hour of a thousand pods takes a tenth of this.
 const PART_BYTES_MAX: u64 = 128 << 20;
 
-/// Values of one block: the ticks of an hour, for more figures than a machine has.
+/// Maximum number of values in a block: an hour of ticks for more series than a node has.
 const VALUES_MAX: usize = 64 << 20;
 
-/// It is no block, or not what was written.
+/// The data is not a valid block, or is corrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the figures are damaged")]
+#[error("the metric data is corrupt")]
 pub struct DamagedError;
 
-/// A figure, for as long as it was there without a gap.
+/// A contiguous run of one series.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Run {
-    /// What it is.
+    /// The series' labels.
     pub labels: Labels,
-    /// The tick of its first value.
+    /// The index of the tick of the first value.
     pub first: usize,
-    /// A value for each tick from then on.
+    /// One value per tick from `first` on.
     pub values: Vec<f64>,
 }
 
 impl Run {
-    /// The tick after its last value.
+    /// Returns the index of the tick after the last value.
     fn end(&self) -> usize {
         self.first + self.values.len()
     }
 }
 
-/// See the file's head.
+/// The samples of many series over a shared list of ticks.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Block {
-    /// When figures were taken: milliseconds of Unix time, rising.
+    /// The sample times in Unix milliseconds, ascending.
     pub ticks: Vec<i64>,
-    /// The figures.
+    /// The runs of all series.
     pub runs: Vec<Run>,
 }
 
 impl Block {
-    /// Appends the figures of a later moment, and returns the run of each. `order` is what the moment before returned: as long as the same figures
-    /// come, nothing is looked up.
+    /// Appends the samples of a later tick, and returns the run index of each. `order` is the previous call's result.
+    /// While the series stay the same, no lookup is needed.
     pub fn push(&mut self, at: i64, figures: &[Figure<'_>], order: &[usize]) -> Vec<usize> {
         let end = self.ticks.len();
         self.ticks.push(at);
         let places = self.places(figures.iter().map(|(labels, _)| &labels[..]), order, end);
         let add = |((labels, value), place): (&Figure<'_>, Option<usize>)| {
-            // Of a figure that comes twice the second has a run of its own.
+            // A duplicate series gets its own run.
             let place = place.filter(|at| self.runs[*at].end() == end).unwrap_or_else(|| {
                 self.runs.push(Run { labels: owned(labels), first: end, values: Vec::new() });
                 self.runs.len() - 1
@@ -83,7 +83,7 @@ impl Block {
         figures.iter().zip(places).map(add).collect()
     }
 
-    /// Appends later figures; ticks that are not later are left out.
+    /// Appends a later block, skipping ticks that are not later.
     pub fn extend(&mut self, later: Self) {
         let last = self.ticks.last().copied().unwrap_or(i64::MIN);
         let skipped = later.ticks.partition_point(|at| *at <= last);
@@ -102,7 +102,8 @@ impl Block {
         }
     }
 
-    /// For each later figure the run that it may go on with. They come in this order but where something came or went: then it is looked up.
+    /// Returns the run that each later series can continue. Series are expected in `order`, with a lookup only if one
+    /// was added or removed.
     fn places<'a, T: AsRef<str> + 'a>(
         &self,
         later: impl Iterator<Item = &'a [(T, T)]>,
@@ -127,7 +128,7 @@ impl Block {
         later.map(place).collect()
     }
 
-    /// What is asked for of it.
+    /// Returns the part of the block that matches a query.
     #[must_use]
     pub fn choose(&self, choice: &Choice) -> Self {
         let ticks: Vec<usize> = (0..self.ticks.len()).filter(|at| choice.takes_time(self.ticks[*at])).collect();
@@ -148,16 +149,16 @@ impl Block {
         chosen
     }
 
-    /// As bytes.
+    /// Encodes the block.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         encode(&self.ticks, self.runs.iter().map(|run| (&run.labels[..], run.first, &run.values[..])))
     }
 
-    /// Reads a block from the front of these bytes, all or only what is asked for; with its length.
+    /// Decodes the block at the start of `bytes`, optionally only the matching series. Also returns its encoded length.
     ///
     /// # Errors
-    /// Where there is none.
+    /// Fails if there is no valid block.
     pub fn decode(bytes: &[u8], choice: Option<&Choice>) -> Result<(Self, usize), DamagedError> {
         let (parts, length) = parts(bytes).ok_or(DamagedError)?;
         let index = unpacked(parts[0]).ok_or(DamagedError)?;
@@ -183,12 +184,12 @@ fn owned<T: AsRef<str>>(labels: &[(T, T)]) -> Labels {
     borrowed(labels).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-/// The bytes of a block of one moment.
+/// Encodes a block with a single tick.
 pub(crate) fn encode_moment(at: i64, figures: &[Figure<'_>]) -> Vec<u8> {
     encode(&[at], figures.iter().map(|(labels, value)| (&labels[..], 0, std::slice::from_ref(value))))
 }
 
-/// Of each run: its labels, the tick of its first value, its values.
+/// Each run is given as its labels, its first tick and its values.
 fn encode<'a, T: AsRef<str> + 'a>(
     ticks: &[i64],
     runs: impl ExactSizeIterator<Item = (&'a [(T, T)], usize, &'a [f64])>,
@@ -223,12 +224,13 @@ fn joined(parts: [Vec<u8>; 2]) -> Vec<u8> {
     bytes
 }
 
-/// At once: for a stream of unknown length zstd takes and clears megabytes. Into memory, so there is nothing that could fail.
+/// Compresses in one call, because for a stream of unknown length zstd allocates and clears megabytes. Compressing into
+/// memory cannot fail.
 pub(crate) fn packed(part: &[u8]) -> Vec<u8> {
     zstd::bulk::compress(part, LEVEL).unwrap_or_default()
 }
 
-/// The two parts, as they were written, and where the block ends.
+/// Returns the two checksummed parts and the length of the block.
 fn parts(bytes: &[u8]) -> Option<([&[u8]; 2], usize)> {
     let (head, mut rest) = bytes.split_at_checked(HEAD_BYTES)?;
     let (magic, sizes) = head.split_at(MAGIC.len());
@@ -249,7 +251,7 @@ pub(crate) fn unpacked(part: &[u8]) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// Where a run's values are, and how many.
+/// The offset, byte length and count of a run's values.
 type Place = (usize, usize, usize);
 
 fn read_index(mut bytes: &[u8], choice: Option<&Choice>) -> Option<(Block, Vec<Place>)> {
@@ -274,7 +276,7 @@ fn read_index(mut bytes: &[u8], choice: Option<&Choice>) -> Option<(Block, Vec<P
             labels.push((text()?, text()?));
         }
         let [first, values, length] = [count(bytes)?, count(bytes)?, count(bytes)?];
-        // Both ends are checked before anything of that size is made.
+        // Check both bounds before allocating.
         let end = first.checked_add(values)?;
         total = total.checked_add(values).filter(|total| end <= block.ticks.len() && *total <= VALUES_MAX)?;
         let next = start.checked_add(length)?;
@@ -299,7 +301,7 @@ mod tests {
         vec![("__name__".into(), name.into())]
     }
 
-    /// `a` is there at all ticks, `b` but for one.
+    /// `a` has a sample at every tick, and `b` at all but one.
     fn sample() -> Block {
         let mut block = Block::default();
         for at in 1..=4 {
@@ -313,20 +315,20 @@ mod tests {
     }
 
     #[test]
-    fn figures_go_on_until_there_is_a_gap() {
+    fn gap_starts_a_new_run() {
         let run = |name: &str, first, values: &[f64]| Run { labels: labels(name), first, values: values.to_vec() };
         let runs = vec![run("a", 0, &[1.0, 2.0, 3.0, 4.0]), run("b", 0, &[7.0]), run("b", 2, &[7.0, 7.0])];
         assert_eq!(sample(), Block { ticks: vec![1000, 2000, 3000, 4000], runs });
         let mut twice = sample();
         twice.extend(sample());
-        assert_eq!(twice, sample(), "what is not later");
+        assert_eq!(twice, sample(), "ticks that are not later are skipped");
         let mut joined = Block::default();
         joined.extend(sample());
         assert_eq!(joined, sample());
     }
 
     #[test]
-    fn what_is_asked_for_is_read() {
+    fn decodes_only_matching_series() {
         let bytes = [sample().encode(), b"more".to_vec()].concat();
         assert_eq!(Block::decode(&bytes, None), Ok((sample(), bytes.len() - 4)));
         let matcher = Matcher { label: "__name__".into(), operator: Operator::Is, value: "b".into() };
@@ -337,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stored_sample_is_read() {
+    fn decodes_stored_sample() {
         const SAMPLE: &str = include_str!("../tests/block.hex");
         let bytes: Vec<u8> = SAMPLE
             .trim()
@@ -350,7 +352,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_held_is_what_a_restart_reads(moments in vec(subsequence(vec!["a", "b", "c", "d"], 0..=4).prop_shuffle(), 0..9)) {
+        fn memory_state_equals_state_after_restart(moments in vec(subsequence(vec!["a", "b", "c", "d"], 0..=4).prop_shuffle(), 0..9)) {
             let (mut held, mut read, mut order) = (Block::default(), Block::default(), Vec::new());
             for (at, names) in (1..).zip(moments) {
                 let figures: Vec<Figure<'_>> = names.iter().map(|name| (vec![("__name__", *name)], at as f64)).collect();
@@ -361,7 +363,7 @@ mod tests {
         }
 
         #[test]
-        fn damage_is_seen(at in 0..100_usize, bit in 0..8_u8) {
+        fn detects_corruption(at in 0..100_usize, bit in 0..8_u8) {
             let mut bytes = sample().encode();
             let at = at % bytes.len();
             bytes[at] ^= 1 << bit;
@@ -369,7 +371,7 @@ mod tests {
         }
 
         #[test]
-        fn any_index_is_read_or_refused(bytes: Vec<u8>) {
+        fn arbitrary_index_never_panics(bytes: Vec<u8>) {
             let _ = read_index(&bytes, None);
         }
     }

@@ -1,4 +1,4 @@
-//! Which figures are asked for. Main types: [`Question`], which goes between nodes as JSON, and [`Choice`], which is ready to be used.
+//! Sample queries. [`SampleQuery`] is sent between nodes as JSON, and [`SeriesSelector`] is its compiled form.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,32 +10,32 @@ use crate::Labels;
 /// Distinct selectors in one query. Every stored series is tested against each of them.
 const SELECTORS_MAX: usize = 1000;
 
-/// What is wanted. Times are milliseconds of Unix time. Fields may be added.
+/// A query for samples. Times are in Unix milliseconds. Fields may be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Question {
-    /// Any of these sets of conditions on labels: `__name__` is a figure's name.
+    /// A series matches if it satisfies any of these selectors. `__name__` is the metric name.
     pub any_of: Vec<Vec<Matcher>>,
-    /// From then
+    /// The start of the time range.
     pub from: i64,
-    /// up to and with then.
+    /// The end of the time range, inclusive.
     pub to: i64,
-    /// Only what lies at most `window` before one of the times `from + window`, one `step` later, and so on. 0: everything.
+    /// If not 0, return only samples at most `window` before one of the times `from + window + n * step`.
     pub step: i64,
     /// See `step`.
     pub window: i64,
-    /// Only which figures there are.
+    /// Return only the labels of the series.
     pub only_labels: bool,
-    /// Only of pods in these namespaces; `None`: in all.
+    /// Restricts pod metrics to these namespaces. `None` means all.
     pub namespaces: Option<BTreeSet<String>>,
-    /// Not what is about no namespace: the machine's own.
+    /// Excludes the series without a namespace, which describe the node.
     pub without_nodes: bool,
     /// When namespaces were created. Earlier samples belong to a deleted namespace of the same name and are left out.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub created: BTreeMap<String, i64>,
 }
 
-/// A question, made ready.
+/// A compiled query.
 #[derive(Debug)]
 pub struct Choice {
     any_of: Vec<Matchers>,
@@ -43,10 +43,10 @@ pub struct Choice {
 }
 
 impl Choice {
-    /// Checks and compiles it.
+    /// Validates and compiles a query.
     ///
     /// # Errors
-    /// If a regex is invalid or a limit is exceeded.
+    /// Fails if a regex is invalid or a limit is exceeded.
     pub fn new(question: &Question) -> Result<Self, MatcherError> {
         if question.any_of.len() > SELECTORS_MAX {
             return Err(MatcherError::TooMuch(format!("{SELECTORS_MAX} selectors")));
@@ -57,13 +57,13 @@ impl Choice {
         Ok(Self { any_of, question: question.clone() })
     }
 
-    /// Whether a figure is meant.
+    /// Returns whether a series matches.
     #[must_use]
     pub fn takes(&self, labels: &Labels) -> bool {
         self.takes_label(|name| labels.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str()))
     }
 
-    /// The same for a figure whose labels are found by name.
+    /// Like `matches`, with a lookup function for the labels.
     pub(crate) fn takes_label<'a>(&self, value: impl Fn(&str) -> Option<&'a str>) -> bool {
         let may = match value("namespace").unwrap_or_default() {
             "" => !self.question.without_nodes,
@@ -78,7 +78,7 @@ impl Choice {
         namespace.and_then(|(_, namespace)| self.question.created.get(namespace)).copied().unwrap_or(i64::MIN)
     }
 
-    /// Whether a time is.
+    /// Returns whether a timestamp matches.
     pub(crate) fn takes_time(&self, at: i64) -> bool {
         let Question { from, to, step, window, .. } = self.question;
         let is_near = step <= window || (at - from).rem_euclid(step) <= window;
@@ -91,11 +91,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_not_be_read_is_not_chosen() {
+    fn excludes_unreadable_series() {
         let check = |namespaces: Option<&str>, without_nodes, expect: [bool; 3]| {
             let namespaces = namespaces.map(|one| [one.to_owned()].into());
             let question = Question { any_of: vec![Vec::new()], namespaces, without_nodes, ..Question::default() };
-            let choice = Choice::new(&question).expect("a choice");
+            let choice = Choice::new(&question).expect("a valid query");
             let of = |namespace: &str| choice.takes(&vec![("namespace".to_owned(), namespace.to_owned())]);
             assert_eq!([of("a"), of("b"), choice.takes(&Labels::new())], expect, "{question:?}");
         };
@@ -106,16 +106,16 @@ mod tests {
     }
 
     #[test]
-    fn times_far_from_any_step_are_left_out() {
+    fn excludes_times_far_from_any_step() {
         let check = |step, window, expect: &[i64]| {
             let choice =
-                Choice::new(&Question { from: 100, to: 130, step, window, ..Question::default() }).expect("a choice");
+                Choice::new(&Question { from: 100, to: 130, step, window, ..Question::default() }).expect("a valid query");
             let taken: Vec<i64> = (90..140).step_by(5).filter(|at| choice.takes_time(*at)).collect();
             assert_eq!(taken, expect, "{step} {window}");
         };
         check(0, 0, &[100, 105, 110, 115, 120, 125, 130]);
         check(5, 10, &[100, 105, 110, 115, 120, 125, 130]);
-        // Looked at: 105, 125.
+        // The steps are at 105 and 125.
         check(20, 5, &[100, 105, 120, 125]);
     }
 }

@@ -1,11 +1,13 @@
-//! Figures that stay as they are until something else is told: what objects say. Main types: [`Journal`], which writes, and [`Fold`], which
-//! reads. Blocking.
+//! A journal for series that stay constant until they are updated, such as object state metrics. [`Journal`] writes it
+//! and [`Fold`] reads it. These functions block.
 //!
-//! `<hour>.journal` holds what changed, and when; the moments are those of the hour's other figures. So a moment without changes costs nothing,
-//! and neither memory nor a query of other hours has to do with it. An hour's file begins with everything, so that others may go.
+//! `<hour>.journal` holds the changes and their times, and uses the ticks of the hour's other samples. A tick without
+//! changes therefore costs nothing, and the journal affects neither memory nor queries of other hours. Each file starts
+//! with a full snapshot, so files can be deleted independently.
 //!
-//! Form: frames of length and checksum (CRC-32C) of what follows, 4 bytes each, the lowest first; 8 bytes of time; a byte, 1 where nothing of
-//! before goes on; compressed, subjects with all figures that they have now. A label is left out that the figure before has at the same place.
+//! Each frame has the length and CRC-32C of the rest (4 bytes each, little-endian), an 8-byte time, a reset byte (1
+//! ends all earlier series), and the compressed subjects with all their current samples. A label is omitted if the
+//! previous sample has the same one at that position.
 
 use std::{
     collections::HashMap,
@@ -21,52 +23,54 @@ use crate::{
     store::{FILE_BYTES_MAX, HOUR},
 };
 
-/// End of files' names.
+/// The file extension.
 pub(crate) const JOURNAL: &str = "journal";
 
-/// Bytes of a frame before what is compressed: length, checksum, time, whether all is told anew.
+/// Size of a frame's header: length, checksum, time and reset flag.
 const HEAD_BYTES: usize = 17;
 
-/// Bytes that the checksum does not cover.
+/// Size of the prefix that the checksum does not cover.
 const SUM_END: usize = 8;
 
-/// Values of one answer: more than anybody is given, so that who asks for too much is told so.
+/// Maximum number of values per read. It exceeds every query limit, so an oversized query gets an error rather than
+/// truncated data.
 const VALUES_MAX: usize = 16 << 20;
 
-/// What is told of something from now on; without any figure it is gone.
+/// The current samples of one subject. No samples means that the subject was deleted.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Told {
-    /// What it is told of: later figures of the same take the place of these.
+    /// The subject's key. A later update with the same key replaces this one.
     pub subject: String,
-    /// All that is told of it.
+    /// All of the subject's samples.
     pub figures: Vec<(Labels, f64)>,
 }
 
-/// See the file's head.
+/// Appends updates to the journal file of the current hour.
 #[derive(Debug)]
 pub struct Journal {
     folder: PathBuf,
-    /// The hour that is being written.
+    /// The hour and file being written.
     file: Option<(i64, File)>,
 }
 
 impl Journal {
-    /// Writes in the folder of a [`crate::Store`]; nothing is opened yet.
+    /// Creates a journal in the directory of a [`crate::Store`]. No file is opened yet.
     #[must_use]
     pub fn new(folder: PathBuf) -> Self {
         Self { folder, file: None }
     }
 
-    /// Whether a moment begins a file: everything has to be told then, anew.
+    /// Returns whether a write at `at` starts a new file, and must therefore be a full snapshot.
     #[must_use]
     pub fn begins(&self, at: i64) -> bool {
         self.file.as_ref().is_none_or(|(hour, _)| *hour != at.div_euclid(HOUR))
     }
 
-    /// Writes down what changed by this moment, before the store has the moment's other figures. `anew`: nothing of before goes on.
+    /// Appends the changes up to `at`. Call this before the store gets that tick's other samples. `reset` ends all
+    /// earlier series.
     ///
     /// # Errors
-    /// What the disk says; everything has to be told anew then.
+    /// An I/O error. The next write must then be a full snapshot.
     pub fn append(&mut self, at: i64, anew: bool, told: &[Told]) -> io::Result<()> {
         let hour = at.div_euclid(HOUR);
         let mut file = match self.file.take().filter(|(open, _)| *open == hour) {
@@ -76,7 +80,7 @@ impl Journal {
         let length = file.metadata()?.len();
         let written = file.write_all(&frame(at, anew, told)).and_then(|()| file.sync_data());
         if written.is_err() {
-            // Half a frame would hide what comes after it.
+            // A partial frame would hide the frames after it.
             file.set_len(length)?;
         }
         written?;
@@ -85,7 +89,7 @@ impl Journal {
     }
 }
 
-/// Opens a journal at the end of its last whole frame: a crash may have left half of one.
+/// Opens a journal and truncates any partial frame left by a crash.
 fn open(path: &Path) -> io::Result<File> {
     let mut file = OpenOptions::new().create(true).read(true).append(true).open(path)?;
     let mut bytes = Vec::new();
@@ -122,19 +126,19 @@ fn frame(at: i64, anew: bool, told: &[Told]) -> Vec<u8> {
 fn seal(at: i64, anew: bool, changes: &[u8]) -> Vec<u8> {
     let mut body = at.to_le_bytes().to_vec();
     body.push(u8::from(anew));
-    // Into memory: there is nothing that could fail.
+    // Compressing into memory cannot fail.
     body.extend(packed(changes));
     let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
     [&length.to_le_bytes()[..], &crc32c::crc32c(&body).to_le_bytes(), &body].concat()
 }
 
-/// A text after its length, to which `more` is added.
+/// Writes a string prefixed with its length plus `more`.
 fn write_text(text: &str, more: u64, out: &mut Vec<u8>) {
     write_number(text.len() as u64 + more, out);
     out.extend_from_slice(text.as_bytes());
 }
 
-/// Time, whether all is told anew, and what is compressed; `None` at the end, or where a frame is damaged.
+/// Returns the next frame's time, reset flag and compressed payload, or `None` at the end or at a corrupt frame.
 fn take_frame<'a>(bytes: &mut &'a [u8]) -> Option<(i64, bool, &'a [u8])> {
     let head = bytes.first_chunk::<HEAD_BYTES>()?;
     let [length, sum] = [0, 4].map(|at| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]));
@@ -148,20 +152,20 @@ fn take_frame<'a>(bytes: &mut &'a [u8]) -> Option<(i64, bool, &'a [u8])> {
     Some((i64::from_le_bytes(*at), *anew == 1, changes))
 }
 
-/// For fuzzing: reads these bytes as what changed, in a sound frame.
+/// For fuzzing: parses these bytes as the payload of a valid frame.
 pub(crate) fn read_changes(changes: &[u8], ticks: &[i64], choice: &Choice) -> Vec<Run> {
     runs(&seal(ticks.first().copied().unwrap_or_default(), true, changes), ticks, choice)
 }
 
-/// For fuzzing: what changed, as it is written.
+/// For fuzzing: returns the uncompressed payload for these updates.
 pub(crate) fn changes(told: &[Told]) -> Option<Vec<u8>> {
     unpacked(take_frame(&mut &frame(0, true, told)[..])?.2)
 }
 
-/// The figures of a file that are asked for, at these moments.
+/// Returns the matching series of a file, evaluated at `ticks`.
 pub(crate) fn read(path: &Path, ticks: &[i64], choice: &Choice) -> Vec<Run> {
     let mut bytes = Vec::new();
-    // Without a file nothing was told.
+    // A missing file means that there were no updates.
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
     if read.is_err() || ticks.is_empty() {
         return Vec::new();
@@ -169,12 +173,12 @@ pub(crate) fn read(path: &Path, ticks: &[i64], choice: &Choice) -> Vec<Run> {
     runs(&bytes, ticks, choice)
 }
 
-/// As [`read`], of these bytes; what is damaged ends it.
+/// Like [`read`], for bytes in memory. Stops at the first corrupt frame.
 pub(crate) fn runs(mut bytes: &[u8], ticks: &[i64], choice: &Choice) -> Vec<Run> {
     let mut fold =
         Fold { ticks, choice, at: 0, count: 0, runs: Vec::new(), is_visible: Vec::new(), open: HashMap::new() };
     while let Some((at, anew, changes)) = take_frame(&mut bytes) {
-        // A clock that was put back does not undo what was told.
+        // A clock that jumped backwards does not undo earlier updates.
         fold.at = fold.at.max(ticks.partition_point(|tick| *tick < at));
         if anew {
             fold.end_all(fold.at);
@@ -188,18 +192,18 @@ pub(crate) fn runs(mut bytes: &[u8], ticks: &[i64], choice: &Choice) -> Vec<Run>
     visible.map(|(run, _)| run).filter(|run| choice.question.only_labels || !run.values.is_empty()).collect()
 }
 
-/// Makes runs of what was told.
+/// Turns updates into runs.
 struct Fold<'a> {
     ticks: &'a [i64],
     choice: &'a Choice,
-    /// The first moment at which is so what is being read.
+    /// The first tick to which the current frame applies.
     at: usize,
-    /// Values so far.
+    /// The number of values produced so far.
     count: usize,
     runs: Vec<Run>,
     /// For each run, whether it covers a tick that may be returned.
     is_visible: Vec<bool>,
-    /// By subject, runs that go on, and their value now.
+    /// For each subject, its open runs and their current values.
     open: HashMap<String, Vec<(usize, f64)>>,
 }
 
@@ -227,7 +231,7 @@ impl Fold<'_> {
         Some(())
     }
 
-    /// The run that goes on with these labels, or a new one.
+    /// Returns the open run with these labels, or starts a new one.
     fn place(&mut self, before: &[(usize, f64)], labels: &[(&str, &str)]) -> usize {
         let is_same = |run: &Run| {
             run.labels.len() == labels.len()
@@ -244,7 +248,7 @@ impl Fold<'_> {
         })
     }
 
-    /// A run had this value since it was told, up to a moment.
+    /// Extends a run with `value` up to tick `end`.
     fn fill(&mut self, run: usize, value: f64, end: usize) {
         self.is_visible[run] |= end.min(self.ticks.len()) > self.runs[run].first;
         let run = &mut self.runs[run];
@@ -266,7 +270,7 @@ fn count(bytes: &mut &[u8]) -> Option<usize> {
     usize::try_from(read_number(bytes)?).ok()
 }
 
-/// What [`write_text`] wrote.
+/// Reads a string written by [`write_text`].
 fn text<'a>(bytes: &mut &'a [u8], more: usize) -> Option<&'a str> {
     let length = count(bytes)?.checked_sub(more)?;
     let (text, rest) = bytes.split_at_checked(length)?;
@@ -274,7 +278,7 @@ fn text<'a>(bytes: &mut &'a [u8], more: usize) -> Option<&'a str> {
     std::str::from_utf8(text).ok()
 }
 
-/// Makes a figure's labels of those of the figure before.
+/// Reads a sample's labels as a delta from the previous sample's.
 fn read_labels<'a>(bytes: &mut &'a [u8], labels: &mut Vec<(&'a str, &'a str)>) -> Option<()> {
     let count = count(bytes)?;
     labels.truncate(count);

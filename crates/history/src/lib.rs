@@ -1,7 +1,8 @@
-//! What a machine and its pods used, as it was: figures by their labels, a file an hour. Main types: [`Store`] on disk, [`Journal`]
-//! for what seldom changes, [`Block`] in memory and between nodes.
+//! A time-series store for the metrics of a node and its pods, with one file per hour. [`Store`] keeps samples on disk,
+//! [`Journal`] keeps series that rarely change, and [`Block`] holds samples in memory and between nodes.
 //!
-//! Whoever looks hands in the time: there is no clock here. Nothing is thinned out: what is a week old is as exact as what is new.
+//! The caller supplies the time, so there is no clock here. There is no downsampling: week-old data has full
+//! resolution.
 
 mod block;
 mod choice;

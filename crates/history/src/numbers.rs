@@ -1,21 +1,22 @@
-//! Numbers in few bytes. Main functions: [`write_values`], [`read_values`].
+//! Compact encoding of sample values.
 //!
-//! Figures are whole numbers of something: bytes of pages, CPU time in thousandths. Each run of values has its unit, a power of two or of
-//! ten, and holds how many units each value is from the one before; equal ones are counted. What has no unit stays as it is.
+//! Most values are integer multiples of a unit, such as pages or milliseconds of CPU time. Each run has a unit (a power
+//! of two or ten) and stores the deltas in that unit, with run-length encoding for repeats. Values without such a unit
+//! are stored raw.
 
 use std::iter::repeat_n;
 
-/// Units that are tried: powers of two that values are multiples of, then powers of ten that make them whole.
+/// Limits on the units to try: powers of two that divide all values, then powers of ten that make them integers.
 const SHIFT_MAX: u32 = 30;
 const DECIMALS_MAX: u32 = 9;
 
-/// How values are written that have no unit.
+/// The unit tag for raw values.
 const PLAIN: u8 = 255;
 
-/// Whole numbers past this are not exact as floating point.
+/// Integers above this are not exact as `f64`.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
-/// Appends a number, seven bits a byte.
+/// Appends a varint.
 pub(crate) fn write_number(mut number: u64, out: &mut Vec<u8>) {
     while number > 127 {
         out.push((number & 127) as u8 | 128);
@@ -24,7 +25,7 @@ pub(crate) fn write_number(mut number: u64, out: &mut Vec<u8>) {
     out.push(number as u8);
 }
 
-/// Takes one from the front; `None` where there is none.
+/// Reads a varint, or returns `None` if there is none.
 pub(crate) fn read_number(bytes: &mut &[u8]) -> Option<u64> {
     let mut number = 0_u64;
     for shift in (0..64).step_by(7) {
@@ -38,17 +39,17 @@ pub(crate) fn read_number(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// A difference as a number: small ones of either sign are small.
+/// Zigzag-encodes a delta, so that small values of either sign stay small.
 pub(crate) fn folded(difference: i64) -> u64 {
     ((difference << 1) ^ (difference >> 63)) as u64
 }
 
-/// The difference again.
+/// Decodes a zigzag-encoded delta.
 pub(crate) fn unfolded(number: u64) -> i64 {
     (number >> 1) as i64 ^ -((number & 1) as i64)
 }
 
-/// Appends values.
+/// Appends the encoded values.
 pub(crate) fn write_values(values: &[f64], out: &mut Vec<u8>) {
     let Some((unit, whole)) = whole(values) else {
         out.push(PLAIN);
@@ -74,7 +75,7 @@ pub(crate) fn write_values(values: &[f64], out: &mut Vec<u8>) {
     flush(&mut equal, out);
 }
 
-/// Reads so many values, and no bytes beside them; `None` where they are others.
+/// Decodes exactly `count` values from all of `bytes`, or returns `None`.
 pub(crate) fn read_values(mut bytes: &[u8], count: usize) -> Option<Vec<f64>> {
     let (unit, rest) = bytes.split_first()?;
     bytes = rest;
@@ -103,7 +104,7 @@ pub(crate) fn read_values(mut bytes: &[u8], count: usize) -> Option<Vec<f64>> {
     bytes.is_empty().then_some(values)
 }
 
-/// The largest unit that all are whole numbers of, and these.
+/// Returns the largest unit of which all values are integer multiples, and those integers.
 fn whole(values: &[f64]) -> Option<(u8, Vec<i64>)> {
     // -0.0 would lose its sign.
     if values
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_take_few_bytes() {
+    fn typical_values_encode_compactly() {
         check(&[], 1);
         check(&[0.0; 120], 3);
         check(&[4_096_000.0; 120], 5);
@@ -172,7 +173,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_written_is_read(values in prop::collection::vec(figure(), 0..200)) {
+        fn values_round_trip(values in prop::collection::vec(figure(), 0..200)) {
             let mut written = Vec::new();
             write_values(&values, &mut written);
             let read = read_values(&written, values.len()).expect("values");
@@ -181,7 +182,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_read_or_refused(bytes: Vec<u8>, count in 0..1000_usize) {
+        fn arbitrary_bytes_never_panic(bytes: Vec<u8>, count in 0..1000_usize) {
             let read = read_values(&bytes, count);
             prop_assert!(read.is_none_or(|read| read.len() == count));
         }

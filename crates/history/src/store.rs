@@ -1,7 +1,7 @@
-//! Figures on disk: an hour a file, and what came since in one that grows. Main type: [`Store`]. Blocking.
+//! Samples on disk, in one file per hour. These functions block.
 //!
-//! `<hour>.log` has a block for each moment, synced; once its hour is over all of it becomes one block, `<hour>.figures`. A crash costs what
-//! was being written, and a damaged file what is in it.
+//! `<hour>.log` gets one synced block per tick. When the hour ends, it is compacted into a single block,
+//! `<hour>.figures`. A crash loses only the tick being written, and a corrupt file loses only its own hour.
 
 use std::{
     collections::BTreeMap,
@@ -16,31 +16,31 @@ use crate::{
     journal::{self, JOURNAL},
 };
 
-/// Milliseconds of a file.
+/// The time span of one file, in milliseconds.
 pub(crate) const HOUR: i64 = 3_600_000;
 
-/// Ends of files' names.
+/// File extensions.
 const OPEN: &str = "log";
 const CLOSED: &str = "figures";
 const UNFINISHED: &str = "new";
 
-/// Bytes of a file that are read.
+/// Maximum number of bytes to read from a file.
 pub(crate) const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// What may be kept.
+/// Retention limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Milliseconds of Unix time: hours that ended before go.
+    /// Hours that ended before this time (Unix milliseconds) are deleted.
     pub since: i64,
-    /// Bytes on disk: the oldest hours go first.
+    /// Maximum bytes on disk. The oldest hours are deleted first.
     pub bytes: u64,
 }
 
-/// See the file's head.
+/// The on-disk sample store of one node.
 #[derive(Debug)]
 pub struct Store {
     folder: PathBuf,
-    /// The hour that is being written.
+    /// The hour being written.
     head: Option<Head>,
 }
 
@@ -48,16 +48,16 @@ pub struct Store {
 struct Head {
     hour: i64,
     block: Block,
-    /// The run of each figure of the last moment.
+    /// The run index of each sample of the last tick.
     order: Vec<usize>,
     log: File,
 }
 
 impl Store {
-    /// Opens the figures in a folder, and puts together the hours that a crash left in pieces.
+    /// Opens the store in a directory, and compacts any hours that a crash left as logs.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub fn open(folder: PathBuf) -> io::Result<Self> {
         fs::create_dir_all(&folder)?;
         let mut store = Self { folder, head: None };
@@ -71,10 +71,10 @@ impl Store {
         Ok(store)
     }
 
-    /// Writes down the figures of a moment, which is later than the last. The first of an hour closes the one before.
+    /// Appends the samples of a tick later than the last one. The first tick of an hour compacts the previous hour.
     ///
     /// # Errors
-    /// What the disk says; what was written before stays.
+    /// An I/O error. Earlier data is not affected.
     pub fn append(&mut self, at: i64, figures: &[Figure<'_>]) -> io::Result<()> {
         let hour = at.div_euclid(HOUR);
         if self.head.as_ref().is_some_and(|head| head.hour != hour) {
@@ -89,24 +89,24 @@ impl Store {
             }
         };
         if head.block.ticks.last().is_some_and(|last| *last >= at) {
-            // A clock that was put back: the next hour counts again.
+            // The clock jumped backwards. Samples are dropped until it catches up or enters another hour.
             return Ok(());
         }
         let length = head.log.metadata()?.len();
         let written = head.log.write_all(&encode_moment(at, figures)).and_then(|()| head.log.sync_data());
         if written.is_err() {
-            // Half a block would hide what comes after it.
+            // A partial block would hide the blocks after it.
             head.log.set_len(length)?;
         }
         head.order = head.block.push(at, figures, &head.order);
         written
     }
 
-    /// Makes one block of the hour that is over.
+    /// Compacts the finished hour into one block.
     fn close(&mut self) -> io::Result<()> {
         let Some(head) = &self.head else { return Ok(()) };
         let path = |end: &str| self.folder.join(format!("{}.{end}", head.hour));
-        // A clock that was put back may have closed it before.
+        // If the clock jumped backwards, this hour may have been compacted before.
         let mut block =
             read(&path(CLOSED)).and_then(|bytes| Some(Block::decode(&bytes, None).ok()?.0)).unwrap_or_default();
         block.extend(head.block.clone());
@@ -119,7 +119,7 @@ impl Store {
         Ok(())
     }
 
-    /// Which hours have something of this time: enough to read them without holding the store.
+    /// Returns the hours that overlap the query. They can be read without holding the store.
     #[must_use]
     pub fn find(&self, choice: &Choice) -> Vec<Part> {
         let hours = choice.question.from.div_euclid(HOUR)..=choice.question.to.div_euclid(HOUR);
@@ -132,7 +132,7 @@ impl Store {
         closed.chain(open).collect()
     }
 
-    /// Removes hours that are too old or too much. Returns how many bytes are left on disk.
+    /// Deletes the hours that exceed the limits. Returns the bytes remaining on disk.
     #[must_use]
     pub fn trim(&self, limits: Limits) -> u64 {
         let mut hours: BTreeMap<i64, Vec<PathBuf>> = BTreeMap::new();
@@ -151,7 +151,7 @@ impl Store {
         total
     }
 
-    /// Files by their hour, rising.
+    /// Returns the files with this extension, ordered by hour.
     fn files(&self, end: &str) -> Vec<(i64, PathBuf)> {
         let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten().map(|entry| entry.path());
         let of = |path: PathBuf| {
@@ -164,16 +164,16 @@ impl Store {
     }
 }
 
-/// What there is of an hour, still to be read.
+/// One hour of data that has not been read yet.
 #[derive(Debug)]
 pub struct Part {
     path: PathBuf,
-    /// What is in no file yet.
+    /// The matching samples of the current hour, which are still in memory.
     head: Option<Block>,
 }
 
 impl Part {
-    /// What is asked for of it; `None` where it is damaged or gone.
+    /// Returns the matching samples, or `None` if the file is corrupt or missing.
     #[must_use]
     pub fn read(self, choice: &Choice) -> Option<Block> {
         let mut block = match self.head {
@@ -191,7 +191,7 @@ fn read(path: &Path) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// The moments of a log up to the first that is not whole, and where that begins.
+/// Reads a log up to its first incomplete block. Returns the samples and the valid length.
 fn replay(log: &mut File) -> io::Result<(Block, u64)> {
     let (mut bytes, mut all, mut at) = (Vec::new(), Block::default(), 0);
     log.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
@@ -215,11 +215,11 @@ mod tests {
         }
     }
 
-    /// The values of all minutes up to the 1000th, as found.
+    /// Returns the stored values of the first 1,000 minutes.
     fn values(store: &Store) -> Vec<f64> {
         let matcher = Matcher { label: "__name__".into(), operator: Operator::Is, value: "a".into() };
         let question = Question { any_of: vec![vec![matcher]], to: 60_000_000, ..Question::default() };
-        let choice = Choice::new(&question).expect("a choice");
+        let choice = Choice::new(&question).expect("a valid query");
         let blocks = store.find(&choice).into_iter().filter_map(|part| part.read(&choice));
         blocks.flat_map(|block| block.runs).flat_map(|run| run.values).collect()
     }
@@ -229,8 +229,8 @@ mod tests {
     }
 
     #[test]
-    fn figures_are_there_after_a_crash() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn samples_survive_a_crash() {
+        let folder = tempfile::tempdir().expect("a directory");
         let open = || Store::open(folder.path().to_owned()).expect("opens");
         let mut store = open();
         fill(&mut store, 0..130);
@@ -238,7 +238,7 @@ mod tests {
         let mut store = open();
         fill(&mut store, 130..140);
         assert_eq!(values(&store), numbers(0..140));
-        // Half a write.
+        // A partial write.
         let log = folder.path().join("2.log");
         let length = fs::metadata(&log).expect("a log").len();
         OpenOptions::new().write(true).open(&log).and_then(|log| log.set_len(length - 3)).expect("cuts");
@@ -246,14 +246,14 @@ mod tests {
         assert_eq!(values(&store), numbers(0..139));
         fill(&mut store, 139..200);
         assert_eq!(values(&store), numbers(0..200));
-        // A damaged file costs itself.
+        // A corrupt file loses only its own hour.
         fs::write(folder.path().join("1.figures"), "nonsense").expect("writes");
         assert_eq!(values(&open()), [numbers(0..60), numbers(120..200)].concat());
     }
 
     #[test]
-    fn old_hours_and_surplus_go() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn trims_by_age_and_size() {
+        let folder = tempfile::tempdir().expect("a directory");
         let mut store = Store::open(folder.path().to_owned()).expect("opens");
         fill(&mut store, 0..250);
         let size = store.trim(Limits { since: HOUR, bytes: u64::MAX });
@@ -263,8 +263,8 @@ mod tests {
     }
 
     #[test]
-    fn what_seldom_changes_is_told_at_every_moment() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn journal_series_appear_at_every_tick() {
+        let folder = tempfile::tempdir().expect("a directory");
         let mut store = Store::open(folder.path().to_owned()).expect("opens");
         let mut journal = Journal::new(folder.path().to_owned());
         let figures = vec![(vec![("__name__".into(), "a".into()), ("of".into(), "x".into())], 7.0)];
@@ -278,12 +278,12 @@ mod tests {
         }
         assert_eq!(values(&store), [7.0; 10]);
         let left = store.trim(Limits { since: HOUR, bytes: u64::MAX });
-        assert_eq!((values(&store).len(), left > 0), (5, true), "with its hour");
+        assert_eq!((values(&store).len(), left > 0), (5, true), "the journal is deleted with its hour");
     }
 
     #[test]
-    fn a_clock_that_was_put_back_loses_nothing_of_before() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn backwards_clock_loses_no_earlier_samples() {
+        let folder = tempfile::tempdir().expect("a directory");
         let mut store = Store::open(folder.path().to_owned()).expect("opens");
         fill(&mut store, 0..70);
         fill(&mut store, 30..130);
@@ -310,7 +310,7 @@ mod tests {
             let created = [("a".to_owned(), 30 * 60_000)].into();
             let question =
                 Question { any_of: vec![Vec::new()], to: 2 * HOUR, only_labels, created, ..Question::default() };
-            let choice = Choice::new(&question).expect("a choice");
+            let choice = Choice::new(&question).expect("a valid query");
             let blocks = store.find(&choice).into_iter().filter_map(|part| part.read(&choice));
             let runs: Vec<_> = blocks.flat_map(|block| block.runs).collect();
             assert_eq!(runs.iter().map(|run| run.labels[2].1.as_str()).collect::<Vec<_>>(), ["both"; 4]);

@@ -1,7 +1,7 @@
-//! One request, from its head to the beginning of its answer. Main function: [`answer`].
+//! Handles one request, from its headers to the start of its response.
 //!
-//! Statuses are those that others give: 404 without a rule, 403 for a client that may not, 413 for a body that is too large, 500 for a
-//! backend that is none, 502 where it broke off, 503 where no endpoint is ready, 504 where it took too long.
+//! Status codes follow other proxies: 404 without a matching rule, 403 for a denied client, 413 for an oversized body,
+//! 500 for an invalid backend, 502 if the backend fails, 503 without a ready endpoint, and 504 on a timeout.
 
 mod cors;
 mod exchange;
@@ -28,24 +28,24 @@ use crate::body::{Body, Passing, text};
 use crate::{State, headers};
 use cors::Grant;
 
-/// Who asks, and where.
+/// A client connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
-    /// Its address.
+    /// The client's address.
     pub(crate) address: IpAddr,
-    /// The Gateway's own address that it came to; `None` for the node's.
+    /// The dedicated Gateway address that it connected to, or `None` for a node address.
     pub(crate) gateway: Option<IpAddr>,
-    /// The port it came to.
+    /// The port that it connected to.
     pub(crate) port: u16,
-    /// Whether by TLS.
+    /// Whether it uses TLS.
     pub(crate) secure: bool,
-    /// The host that it named in its handshake.
+    /// The SNI name.
     pub(crate) named: Option<Arc<str>>,
-    /// Its place among the connections.
+    /// Its permit under the connection limit.
     pub(crate) _place: Arc<OwnedSemaphorePermit>,
 }
 
-/// An answer of the proxy's own: status, and words for who reads them.
+/// An error response that the proxy generates: status code and message.
 pub(crate) struct Refusal(pub(crate) StatusCode, pub(crate) &'static str);
 
 impl From<Refusal> for Response<Body> {
@@ -57,7 +57,7 @@ impl From<Refusal> for Response<Body> {
     }
 }
 
-/// Answers a request, mostly by asking a backend.
+/// Handles a request, usually by forwarding it to a backend.
 pub(crate) async fn answer(state: &Arc<State>, client: &Client, request: Request<Incoming>) -> Response<Body> {
     handle(state, client, request).await.unwrap_or_else(Response::from)
 }
@@ -77,7 +77,7 @@ async fn handle(state: &Arc<State>, client: &Client, request: Request<Incoming>)
     let rule = found.rule.clone();
     let within = |ranges: &[ipnet::IpNet]| ranges.iter().any(|range| range.contains(&client.address));
     if within(&rule.refused_clients) || !(rule.clients.is_empty() || within(&rule.clients)) {
-        return Err(Refusal(StatusCode::FORBIDDEN, "this address may not ask here"));
+        return Err(Refusal(StatusCode::FORBIDDEN, "access from this address is denied"));
     }
     let to_https = match rule.to_https {
         _ if client.secure => false,
@@ -100,7 +100,8 @@ async fn handle(state: &Arc<State>, client: &Client, request: Request<Incoming>)
     Ok(grant.iter().fold(answer, |answer, grant| grant.apply(answer)))
 }
 
-/// The rule for a request. At the nodes' addresses any connection serves any host: listeners there are of many objects.
+/// Returns the rule for a request. On node addresses any connection may serve any host, because many objects share
+/// those listeners.
 fn find(state: &State, client: &Client, asked: &Asked<'_>) -> Result<Found, Refusal> {
     let all = state.table.load();
     let table = all.at(client.gateway, client.port).ok_or(NOT_FOUND)?;
@@ -109,16 +110,16 @@ fn find(state: &State, client: &Client, asked: &Asked<'_>) -> Result<Found, Refu
     let is_misdirected =
         || table.is_secure(client.port) != client.secure || client.named.as_deref().is_some_and(is_elsewhere);
     if client.gateway.is_some() && is_misdirected() {
-        return Err(Refusal(StatusCode::MISDIRECTED_REQUEST, "this host is served on another connection"));
+        return Err(Refusal(StatusCode::MISDIRECTED_REQUEST, "this host must be requested on another connection"));
     }
     table.find(asked).ok_or(NOT_FOUND)
 }
 
-/// The answer where a filter has one, so that nobody is asked.
+/// Returns the response of a filter that responds without a backend, if there is one.
 fn own(filters: &[Filter], client: &Client, host: &str, uri: &Uri, found: &Found) -> Option<Response<Body>> {
     filters.iter().find_map(|filter| match filter {
         Filter::Redirect(to) => Some(redirect::answer(to, client, host, uri, found)),
-        // The expression lets nothing pass that is no token.
+        // The regular expression matches only valid tokens.
         Filter::Challenge(thumbprint) => {
             let token = found.captures.get(1).map_or("", String::as_str);
             Some(Response::new(text(format!("{token}.{thumbprint}"))))
@@ -131,17 +132,18 @@ fn own(filters: &[Filter], client: &Client, host: &str, uri: &Uri, found: &Found
     })
 }
 
-/// Where redirects to HTTPS lead.
+/// The port that HTTPS redirects lead to.
 const HTTPS: u16 = 443;
 
-const NOT_FOUND: Refusal = Refusal(StatusCode::NOT_FOUND, "nothing is served for this host and path");
-const LATE: Refusal = Refusal(StatusCode::GATEWAY_TIMEOUT, "the backend took too long");
-const BAD_HOST: Refusal = Refusal(StatusCode::BAD_REQUEST, "a request names one host");
+const NOT_FOUND: Refusal = Refusal(StatusCode::NOT_FOUND, "no route matches this host and path");
+const LATE: Refusal = Refusal(StatusCode::GATEWAY_TIMEOUT, "the backend timed out");
+const BAD_HOST: Refusal = Refusal(StatusCode::BAD_REQUEST, "the request must specify exactly one host");
 
-/// The host as the client wrote it (RFC 9112, section 3.2: one, and the same wherever it stands).
+/// Returns the request's authority. There must be exactly one, and the Host header and the URI must agree (RFC 9112,
+/// section 3.2).
 fn authority(request: &Request<Incoming>) -> Result<HeaderValue, Refusal> {
     if request.method() == Method::CONNECT {
-        return Err(Refusal(StatusCode::METHOD_NOT_ALLOWED, "this is no proxy for clients"));
+        return Err(Refusal(StatusCode::METHOD_NOT_ALLOWED, "CONNECT is not supported"));
     }
     let mut named = request.headers().get_all(header::HOST).iter();
     let (first, second) = (named.next(), named.next());
@@ -156,7 +158,7 @@ fn authority(request: &Request<Incoming>) -> Result<HeaderValue, Refusal> {
     }
 }
 
-/// A request that is for a backend.
+/// A request to forward to a backend.
 struct Asking<'a> {
     state: &'a Arc<State>,
     client: &'a Client,
@@ -172,14 +174,14 @@ impl Asking<'_> {
         }
     }
 
-    /// Chooses a backend, whose own filters may have the answer.
+    /// Selects a backend and applies its filters, which may respond themselves.
     async fn ask(&self, request: Request<Incoming>) -> Result<Response<Body>, Refusal> {
         let rule = &self.found.rule;
         let backend = rule
             .choose(|total| rand::random_range(0..total))
             .ok_or(Refusal(StatusCode::INTERNAL_SERVER_ERROR, "no backend is set"))?;
         if backend.service.name.is_empty() {
-            return Err(Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the backend is not there"));
+            return Err(Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the backend is missing or not permitted"));
         }
         let host = host::of_authority(self.host.to_str().unwrap_or_default());
         let grant = Grant::of(&backend.filters, &request);
@@ -204,7 +206,7 @@ impl Asking<'_> {
         let trailers = head.headers.get(header::TE).is_some_and(|value| value == "trailers");
         headers::strip(&mut head.headers);
         headers::introduce(&mut head.headers, self.client, &self.host);
-        // The server has told the client to go on once somebody reads the body.
+        // The server itself sends 100 Continue when the body is first read.
         head.headers.remove(header::EXPECT);
         let mut host = self.host.clone();
         for filter in rule.filters.iter().chain(&backend.filters) {
@@ -249,9 +251,9 @@ impl Asking<'_> {
     }
 }
 
-const BAD_PATH: Refusal = Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the path cannot be rewritten so");
+const BAD_PATH: Refusal = Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the rewritten path is invalid");
 
-/// The head as a backend gets it.
+/// Rewrites the request head for the backend's protocol.
 fn addressed(head: &mut Parts, host: &HeaderValue, speaks: Speaks, trailers: bool) -> Option<()> {
     let path = head.uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
     head.extensions.clear();
@@ -272,7 +274,7 @@ fn addressed(head: &mut Parts, host: &HeaderValue, speaks: Speaks, trailers: boo
     Some(())
 }
 
-/// HTTP/2 may send them apart, HTTP/1.1 may not (RFC 9113, section 8.2.3).
+/// HTTP/2 may split the Cookie header, but HTTP/1.1 may not (RFC 9113, section 8.2.3).
 fn join_cookies(headers: &mut HeaderMap) {
     let all: Vec<&[u8]> = headers.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
     if all.len() > 1

@@ -1,4 +1,4 @@
-//! Bodies as they pass by: never held, bounded in time and, where a rule says so, in size. Main type: [`Passing`].
+//! Streams request bodies without buffering, with an idle timeout and an optional size limit.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,32 +12,32 @@ use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep, sleep};
 
-/// Why a body broke off.
+/// A body error.
 pub(crate) type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// Any body.
+/// A boxed body.
 pub(crate) type Body = UnsyncBoxBody<Bytes, Error>;
 
-/// How long a client may be silent in the middle of a request's body.
+/// Idle timeout while reading a request body.
 const SILENCE: Duration = Duration::from_secs(60);
 
-/// No body.
+/// Returns an empty body.
 pub(crate) fn empty() -> Body {
     Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
-/// A short text.
+/// Returns a body with fixed content.
 pub(crate) fn text(text: impl Into<Bytes>) -> Body {
     Full::new(text.into()).map_err(|never| match never {}).boxed_unsync()
 }
 
-/// A body that keeps something until it was sent, or given up.
+/// A body that holds a value until it is sent or dropped.
 struct Holding<T> {
     body: Body,
     _held: T,
 }
 
-/// Keeps `held` until this body was sent, or given up.
+/// Keeps `held` alive until the body is sent or dropped.
 pub(crate) fn until_sent(body: Body, held: impl Send + Unpin + 'static) -> Body {
     Holding { body, _held: held }.boxed_unsync()
 }
@@ -59,18 +59,18 @@ impl<T: Unpin> HttpBody for Holding<T> {
     }
 }
 
-/// A request's body is larger than its rule allows.
+/// A request body exceeds its rule's limit.
 #[derive(Debug, thiserror::Error)]
 #[error("the body is larger than allowed")]
 pub(crate) struct TooLarge;
 
-/// Frames of a copy that wait for a slow reader; one that is slower loses the copy.
+/// Frames buffered for a mirror. If the mirror falls further behind, its copy is aborted.
 const COPY_FRAMES: usize = 64;
 
-/// A copy of a body that passes by.
+/// A mirror's copy of a streamed body.
 struct Copied {
     frames: mpsc::Receiver<Bytes>,
-    /// Set once all of it was sent.
+    /// Set once the whole body has been queued.
     whole: Arc<AtomicBool>,
 }
 
@@ -82,12 +82,12 @@ impl HttpBody for Copied {
         Poll::Ready(match ready!(self.frames.poll_recv(cx)) {
             Some(data) => Some(Ok(Frame::data(data))),
             None if self.whole.load(Ordering::Acquire) => None,
-            None => Some(Err("the copy was given up".into())),
+            None => Some(Err("the mirrored body was aborted".into())),
         })
     }
 }
 
-/// A client's body on its way to a backend.
+/// A client's request body that is being forwarded.
 pub(crate) struct Passing {
     body: Incoming,
     copies: Vec<(mpsc::Sender<Bytes>, Arc<AtomicBool>)>,
@@ -96,12 +96,12 @@ pub(crate) struct Passing {
 }
 
 impl Passing {
-    /// With a limit in bytes, if there is one.
+    /// `limit` is the maximum size in bytes.
     pub(crate) fn new(body: Incoming, limit: Option<u64>) -> Self {
         Self { body, copies: Vec::new(), left: limit, silence: None }
     }
 
-    /// A copy of what will pass.
+    /// Returns a copy of the body for a mirror.
     pub(crate) fn copy(&mut self) -> Body {
         if self.body.is_end_stream() {
             return empty();
@@ -118,10 +118,10 @@ impl HttpBody for Passing {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
         let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) else {
-            // Made with the first wait: most bodies come whole.
+            // Create the timer lazily, because most bodies arrive in one piece.
             let silence = self.silence.get_or_insert_with(|| Box::pin(sleep(SILENCE)));
             ready!(silence.as_mut().poll(cx));
-            return Poll::Ready(Some(Err("the client fell silent within its request".into())));
+            return Poll::Ready(Some(Err("timed out reading the request body".into())));
         };
         if let Some(silence) = &mut self.silence {
             silence.as_mut().reset(Instant::now() + SILENCE);

@@ -1,4 +1,4 @@
-//! Which certificate a client is shown, by the name it asks for (RFC 6066, section 3). Main type: [`Certificates`].
+//! Selects the TLS certificate by SNI (RFC 6066, section 3).
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -16,29 +16,29 @@ use tokio_rustls::TlsAcceptor;
 use crate::State;
 use crate::answer::Client;
 
-/// Why a Secret holds no certificate that can be shown.
+/// Why a Secret's certificate cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
-    /// It is no PEM.
-    #[error("tls.crt or tls.key is no PEM: {0}")]
+    /// The data is not valid PEM.
+    #[error("tls.crt or tls.key is not valid PEM: {0}")]
     Pem(#[from] rustls_pki_types::pem::Error),
-    /// There is none in it.
-    #[error("tls.crt holds no certificate")]
+    /// There is no certificate.
+    #[error("tls.crt contains no certificate")]
     Empty,
-    /// Key and certificate do not belong together, or are of an unknown kind.
-    #[error("tls.key does not fit: {0}")]
+    /// The key does not match the certificate or has an unsupported type.
+    #[error("tls.key is unsupported or does not match the certificate: {0}")]
     Key(#[from] rustls::Error),
 }
 
-/// Certificates by the Secret they are in.
+/// Certificates by Secret name.
 #[derive(Clone, Debug, Default)]
 pub struct Certificates(HashMap<Name, Arc<CertifiedKey>>);
 
 impl Certificates {
-    /// Takes one over.
+    /// Adds or replaces a Secret's certificate.
     ///
     /// # Errors
-    /// [`CertificateError`]: what was there before stays.
+    /// After a [`CertificateError`], the previous certificate stays in use.
     pub fn put(&mut self, secret: Name, certificate: &[u8], key: &[u8]) -> Result<(), CertificateError> {
         let chain = CertificateDer::pem_slice_iter(certificate).collect::<Result<Vec<_>, _>>()?;
         if chain.is_empty() {
@@ -49,7 +49,7 @@ impl Certificates {
         Ok(())
     }
 
-    /// Forgets one.
+    /// Removes a Secret's certificate.
     pub fn remove(&mut self, secret: &Name) {
         self.0.remove(secret);
     }
@@ -60,17 +60,17 @@ impl Certificates {
 }
 
 impl State {
-    /// The certificate for a host at a port, of a Gateway's own address or of the nodes'.
+    /// Returns the certificate for a host and port, on a Gateway's dedicated address or on the nodes' addresses.
     pub(crate) fn certificate(&self, gateway: Option<IpAddr>, port: u16, host: &str) -> Option<Arc<CertifiedKey>> {
         let table = self.table.load();
         self.certificates.load().find(table.at(gateway, port)?.certificates(port, host))
     }
 }
 
-/// For who asks for nothing known; made when first wanted.
+/// The fallback certificate for unknown hosts, generated on first use.
 static OWN: LazyLock<Option<Arc<CertifiedKey>>> = LazyLock::new(own);
 
-/// Chooses for one connection.
+/// Selects the certificate for one connection.
 #[derive(Debug)]
 struct Resolver {
     state: Arc<State>,
@@ -85,17 +85,17 @@ impl ResolvesServerCert for Resolver {
     }
 }
 
-/// A certificate that nobody trusts, as others show one where they have none.
+/// Generates a self-signed fallback certificate, as other ingress controllers do.
 fn own() -> Option<Arc<CertifiedKey>> {
     let made = rcgen::generate_simple_self_signed(["mesh.invalid".to_owned()]).ok()?;
     let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).ok()?;
     CertifiedKey::from_der(vec![made.cert.der().clone()], key, &ring::default_provider()).ok().map(Arc::new)
 }
 
-/// TLS of one socket that listens.
+/// The TLS configuration of one listener.
 pub(crate) struct Tls {
     state: Arc<State>,
-    /// Its copies share the key of tickets, so that sessions are resumed.
+    /// Clones share the session ticket key, so that sessions can be resumed.
     config: ServerConfig,
 }
 
@@ -109,7 +109,7 @@ impl Tls {
         Ok(Self { state, config })
     }
 
-    /// Shows the certificates of the address and port that a client came to.
+    /// Returns an acceptor with the certificates for the address and port that the client connected to.
     pub(crate) fn acceptor(&self, client: &Client) -> TlsAcceptor {
         let mut config = self.config.clone();
         config.cert_resolver =

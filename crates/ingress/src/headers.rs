@@ -1,12 +1,11 @@
-//! Header fields that are one connection's own, and those that tell a backend who asks. Main functions: [`strip`] and [`introduce`].
-//! Spec: RFC 9110, section 7.6.1; the names are those that others have made customary.
+//! Removes hop-by-hop headers (RFC 9110, section 7.6.1) and adds the customary forwarding headers.
 
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use routing::source::HeaderChange;
 
 use crate::answer::Client;
 
-/// What concerns one connection only.
+/// Headers that apply to a single connection.
 const HOP_BY_HOP: [HeaderName; 8] = [
     header::CONNECTION,
     header::PROXY_AUTHENTICATE,
@@ -18,10 +17,10 @@ const HOP_BY_HOP: [HeaderName; 8] = [
     HeaderName::from_static("proxy-connection"),
 ];
 
-/// Beginnings of names by which a backend knows who asks; none but ours may say it.
+/// Name prefixes of the forwarding headers, which only the proxy may set.
 const OURS: &[&str] = &["x-forwarded-", "x-real-ip", "forwarded"];
 
-/// Takes away what was meant for this connection.
+/// Removes hop-by-hop headers, including those listed in `Connection`.
 pub(crate) fn strip(headers: &mut HeaderMap) {
     let named = headers.get_all(header::CONNECTION).iter().filter_map(|value| value.to_str().ok());
     let named: Vec<HeaderName> =
@@ -29,7 +28,8 @@ pub(crate) fn strip(headers: &mut HeaderMap) {
     named.iter().chain(&HOP_BY_HOP).for_each(|name| _ = headers.remove(name));
 }
 
-/// Tells the backend who asks, and takes away what the client says of that itself. Some servers take `_` for `-`.
+/// Sets the forwarding headers and removes any that the client sent. Some servers treat `_` as `-`, so both spellings
+/// are removed.
 pub(crate) fn introduce(headers: &mut HeaderMap, client: &Client, host: &HeaderValue) {
     let is_ours = |name: &&HeaderName| {
         let plain = name.as_str().replace('_', "-");
@@ -47,7 +47,7 @@ pub(crate) fn introduce(headers: &mut HeaderMap, client: &Client, host: &HeaderV
     headers.insert("x-forwarded-proto", scheme);
 }
 
-/// Changes headers as a filter says.
+/// Applies a header modifier filter.
 pub(crate) fn change(headers: &mut HeaderMap, change: &HeaderChange) {
     let parse = |(name, value): &(String, String)| {
         Some((name.parse::<HeaderName>().ok()?, HeaderValue::from_bytes(value.as_bytes()).ok()?))
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_cannot_say_who_it_is() {
+    fn client_cannot_spoof_forwarding_headers() {
         let mut headers = HeaderMap::new();
         for (name, value) in [
             ("connection", "close, x-secret"),

@@ -1,7 +1,7 @@
-//! HTTP in from outside: a proxy that sends requests to pods as a [`routing::Table`] says. Main type: [`Proxy`].
+//! The ingress proxy, which routes external HTTP requests to pods according to a [`routing::Table`].
 //!
-//! Who runs it tells it the table, where each Service's endpoints are, and the certificates; each is swapped whole, and requests under way
-//! end as they began. Leaves out: a cache and compression.
+//! The caller supplies the table, each Service's endpoints and the certificates. Each is swapped atomically, and
+//! in-flight requests finish with the state that they started with. Caching and compression are not supported.
 
 mod answer;
 mod body;
@@ -29,29 +29,30 @@ pub use certificates::{CertificateError, Certificates};
 use serve::Mode;
 pub use upstreams::{Place, Upstreams};
 
-/// Clients' connections at once; more wait to be accepted. Each may take a second descriptor to a pod, and a process has 20,000.
+/// Maximum concurrent client connections. Others wait in the listen backlog. Each may need a second file descriptor for
+/// a pod, and the process has 20,000.
 const CONNECTIONS_MAX: usize = 8192;
 
-/// Copies of requests to mirrors at once; more are left out.
+/// Maximum concurrent mirrored requests. Further ones are skipped.
 const COPIES_MAX: usize = 256;
 
-/// What every request looks at.
+/// The state shared by all requests.
 #[derive(Debug)]
 struct State {
     table: ArcSwap<Table>,
     upstreams: ArcSwap<Upstreams>,
     certificates: ArcSwap<Certificates>,
     places: Arc<Semaphore>,
-    /// Copies of requests under way.
+    /// Permits for mirrored requests.
     copies: Arc<Semaphore>,
 }
 
-/// See the file's head.
+/// The ingress proxy.
 #[derive(Debug)]
 pub struct Proxy {
     state: Arc<State>,
     listeners: listen::Listeners,
-    /// Where the kernel brings what was sent to Gateways' own addresses.
+    /// The port that receives DNATed traffic for Gateways' dedicated addresses.
     translated: Option<u16>,
 }
 
@@ -62,7 +63,7 @@ impl Default for Proxy {
 }
 
 impl Proxy {
-    /// One whose listening sockets have this mark (`SO_MARK`), by which the kernel's rules know them.
+    /// Creates a proxy whose listening sockets have this `SO_MARK`, by which nftables rules recognize them.
     #[must_use]
     pub fn marked(mark: Option<u32>) -> Self {
         let state = Arc::new(State {
@@ -75,14 +76,14 @@ impl Proxy {
         Self { listeners: listen::Listeners::new(state.clone(), mark), state, translated: None }
     }
 
-    /// One that serves Gateways' own addresses, which the kernel translates to this port (DNAT).
+    /// Also serves Gateways' dedicated addresses, which the kernel translates to this port (DNAT).
     #[must_use]
     pub fn translated_to(self, port: u16) -> Self {
         Self { translated: Some(port), ..self }
     }
 
-    /// Routes by this table from now on, and listens where it says, but for ports that are others'. Returns those that could not be had,
-    /// and why: to be asked for again by the next call.
+    /// Switches to a new table and listens on its ports, except those in `others`. Returns the ports that could not be
+    /// bound, with the errors. The next call retries them.
     pub async fn route(&self, table: Table, others: &BTreeSet<u16>) -> BTreeMap<u16, io::Error> {
         let own = table.ports().map(|(port, _)| (port, if table.is_secure(port) { Mode::Tls } else { Mode::Plain }));
         let translated = self.translated.filter(|_| table.has_addresses()).map(|port| (port, Mode::Translated));
@@ -91,8 +92,8 @@ impl Proxy {
         self.listeners.serve(wanted).await
     }
 
-    /// Sends requests to these endpoints from now on. Those that were there before keep their connections; what waits for one that
-    /// went from these ranges is asked of others, since its machine is dead.
+    /// Switches to new endpoints. Unchanged endpoints keep their connections. Requests that are waiting for a removed
+    /// endpoint in the `dead` CIDRs are retried on other endpoints.
     pub fn reach(&self, places: BTreeMap<(routing::Name, routing::Port), Vec<Place>>, dead: &[IpNet]) {
         let before = self.state.upstreams.load_full();
         let next = Arc::new(before.next(places));
@@ -100,12 +101,12 @@ impl Proxy {
         before.give_up(&next, dead);
     }
 
-    /// Shows these certificates from now on.
+    /// Switches to new certificates.
     pub fn certify(&self, certificates: Certificates) {
         self.state.certificates.store(Arc::new(certificates));
     }
 
-    /// Takes no new connection, and gives requests under way so long to end.
+    /// Stops accepting connections and waits up to `limit` for in-flight requests.
     pub async fn drain(&self, limit: Duration) {
         self.listeners.drain(limit).await;
     }

@@ -1,4 +1,4 @@
-//! Ports that are listened at while somebody wants them. Main type: [`Listeners`].
+//! Opens and closes listening sockets as the routing table changes.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,10 +17,10 @@ use tracing::info;
 use crate::serve::{Mode, Server};
 use crate::{State, certificates};
 
-/// Connections that the kernel keeps until they are accepted.
+/// The listen backlog.
 const BACKLOG: i32 = 1024;
 
-/// See the file's head.
+/// The proxy's listeners by port.
 #[derive(Debug)]
 pub(crate) struct Listeners {
     state: Arc<State>,
@@ -32,7 +32,7 @@ pub(crate) struct Listeners {
 struct Listening {
     mode: Mode,
     graceful: Arc<Mutex<Option<GracefulShutdown>>>,
-    /// Ends the accepting, not the connections.
+    /// Aborting this stops accepting but leaves connections open.
     accepting: JoinSet<()>,
 }
 
@@ -41,12 +41,12 @@ impl Listeners {
         Self { state, mark, ports: Mutex::default() }
     }
 
-    /// Listens at these ports only. Returns those that could not be had.
+    /// Listens on exactly these ports. Returns those that could not be bound.
     pub(crate) async fn serve(&self, wanted: BTreeMap<u16, Mode>) -> BTreeMap<u16, io::Error> {
         self.ports.lock().retain(|port, listening| {
             let stays = wanted.get(port) == Some(&listening.mode);
             if !stays {
-                info!(port, "no longer listened at");
+                info!(port, "stopped listening");
                 listening.end();
             }
             stays
@@ -67,7 +67,7 @@ impl Listeners {
     fn listen(&self, port: u16, mode: Mode) -> io::Result<Listening> {
         let listener = bind(port, self.mark)?;
         let tls = certificates::Tls::new(self.state.clone()).map_err(io::Error::other)?;
-        info!(port, ?mode, "requests from outside are taken");
+        info!(port, ?mode, "listening for ingress traffic");
         let graceful = Arc::new(Mutex::new(Some(GracefulShutdown::new())));
         let server = Arc::new(Server { state: self.state.clone(), port, mode, tls, graceful: graceful.clone() });
         let mut accepting = JoinSet::new();
@@ -75,7 +75,7 @@ impl Listeners {
         Ok(Listening { mode, graceful, accepting })
     }
 
-    /// Ends all, and waits for requests under way.
+    /// Closes all listeners and waits up to `limit` for in-flight requests.
     pub(crate) async fn drain(&self, limit: Duration) {
         let ports = std::mem::take(&mut *self.ports.lock());
         let mut ending = JoinSet::new();
@@ -85,13 +85,13 @@ impl Listeners {
                 ending.spawn(graceful.shutdown());
             }
         }
-        // Who takes longer is cut off.
+        // Requests that take longer are cut off.
         let _ = timeout(limit, async { while ending.join_next().await.is_some() {} }).await;
     }
 }
 
 impl Listening {
-    /// Connections end with the request under way.
+    /// Stops accepting. Connections close after their current request.
     fn end(&mut self) {
         self.accepting.abort_all();
         if let Some(graceful) = self.graceful.lock().take() {
@@ -100,7 +100,7 @@ impl Listening {
     }
 }
 
-/// All addresses of the node. Another data plane of this node's may listen beside this one while it takes over.
+/// Binds a port on all addresses. `SO_REUSEPORT` lets another data plane process listen too during a takeover.
 fn bind(port: u16, mark: Option<u32>) -> io::Result<TcpListener> {
     let open = |domain, address: SocketAddr| {
         let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
@@ -116,7 +116,7 @@ fn bind(port: u16, mark: Option<u32>) -> io::Result<TcpListener> {
         TcpListener::from_std(socket.into())
     };
     match open(Domain::IPV6, (Ipv6Addr::UNSPECIFIED, port).into()) {
-        // Taken; all else may mean that the kernel has no IPv6.
+        // Any error other than "address in use" may mean that the kernel has no IPv6.
         Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
             open(Domain::IPV4, (Ipv4Addr::UNSPECIFIED, port).into())
         }

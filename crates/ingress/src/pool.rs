@@ -1,7 +1,8 @@
-//! Connections to one endpoint: idle ones are used again, and one of HTTP/2 carries all requests. Main type: [`Endpoint`].
+//! The connection pool for one endpoint. Idle HTTP/1 connections are reused, and one HTTP/2 connection carries all
+//! requests.
 //!
-//! Of hyper's own connections, since its pooled client gives back no request that was not sent, which is what another endpoint may still
-//! answer.
+//! This uses hyper's connection API, because its pooled client does not return an unsent request, which could be
+//! retried on another endpoint.
 
 pub(crate) mod tls;
 
@@ -24,38 +25,38 @@ use tokio_util::sync::CancellationToken;
 
 use crate::body::{Body, Error};
 
-/// Idle connections kept to one endpoint.
+/// Maximum idle connections per endpoint.
 const IDLE_MAX: usize = 64;
 
-/// How long they are kept: many servers close theirs after 5 s, and a request must not meet that.
+/// Idle timeout. Many servers close idle connections after 5 s, and a request must not race with that.
 const IDLE: Duration = Duration::from_secs(4);
 
-/// How long a connection may take to open while other endpoints are left; dead machines say nothing.
+/// Connect timeout while other endpoints remain. A dead machine sends no reset.
 const CONNECT_BRIEFLY: Duration = Duration::from_millis(1200);
 
-/// How long it may take otherwise.
+/// Connect timeout for the last endpoint.
 const CONNECT: Duration = Duration::from_secs(5);
 
-/// An endpoint that did not answer is passed over for so long: by then the node knows whether its machine is dead.
+/// How long a failed endpoint is avoided. By then this node knows whether its machine is dead.
 const PASSED_OVER: Duration = Duration::from_secs(5);
 
-/// What was sent and not taken for so long ends a connection.
+/// `TCP_USER_TIMEOUT`: the connection fails if sent data stays unacknowledged this long.
 const UNREAD: Duration = Duration::from_secs(15);
 
-/// A silent connection is probed this often.
+/// Keep-alive interval for idle connections.
 const PROBE: Duration = Duration::from_secs(5);
 
-/// See the file's head.
+/// A backend endpoint and its connections.
 pub(crate) struct Endpoint {
     pub(crate) address: SocketAddr,
-    /// Its machine is gone: nobody waits for it any more.
+    /// Cancelled when the endpoint's node is dead, which aborts waiting requests.
     pub(crate) lost: CancellationToken,
     idle: Mutex<Vec<Idle>>,
-    /// Whether a task closes idle connections in time.
+    /// Whether the task that closes idle connections is running.
     closing: AtomicBool,
     http2: tokio::sync::Mutex<Option<http2::SendRequest<Body>>>,
     since: Instant,
-    /// Milliseconds after `since` until which it is passed over.
+    /// The time until which it is avoided, in milliseconds after `since`.
     passed_over: AtomicU64,
 }
 
@@ -71,11 +72,11 @@ impl std::fmt::Debug for Endpoint {
     }
 }
 
-/// Why a request was not answered.
+/// A request that got no response.
 pub(crate) struct Failure {
-    /// What happened.
+    /// The error.
     pub(crate) error: Error,
-    /// The request, where it was not sent.
+    /// The request, if it was not sent.
     pub(crate) unsent: Option<Request<Body>>,
 }
 
@@ -102,18 +103,18 @@ impl Endpoint {
         u64::try_from(self.since.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Whether it did not answer a moment ago.
+    /// Returns whether the endpoint failed recently.
     pub(crate) fn failed_lately(&self) -> bool {
         self.passed_over.load(Ordering::Relaxed) > self.now()
     }
 
-    /// Takes note that it did not answer.
+    /// Records a failure.
     pub(crate) fn pass_over(&self) {
         let until = self.now() + u64::try_from(PASSED_OVER.as_millis()).unwrap_or_default();
         self.passed_over.store(until, Ordering::Relaxed);
     }
 
-    /// Sends a request; returns when the answer begins.
+    /// Sends a request and returns when the response headers arrive.
     pub(crate) async fn send(
         self: &Arc<Self>,
         request: Request<Body>,
@@ -136,7 +137,7 @@ impl Endpoint {
         while let Some(mut sender) = self.take_idle(secure) {
             match sender.try_send_request(request).await {
                 Ok(response) => return Ok(self.answered(sender, secure, response)),
-                // The other end closed it meanwhile: that says nothing of the endpoint.
+                // The backend closed the idle connection, which does not mean that it is unhealthy.
                 Err(error) => match Failure::from(error) {
                     Failure { unsent: Some(back), .. } => request = back,
                     failure => return Err(failure),
@@ -174,7 +175,7 @@ impl Endpoint {
         Some(idle.remove(at).sender)
     }
 
-    /// The connection is used again once its answer was read.
+    /// Returns the connection to the pool once the response has been read.
     fn answered(
         self: &Arc<Self>,
         mut sender: http1::SendRequest<Body>,
@@ -204,14 +205,14 @@ impl Endpoint {
         }
     }
 
-    /// Closes what nobody uses, until nothing is left.
+    /// Closes expired idle connections until none are left.
     async fn close_idle(self: Arc<Self>) {
         loop {
             sleep(IDLE).await;
             let mut idle = self.idle.lock();
             idle.retain(Idle::is_good);
             if idle.is_empty() {
-                // Under the lock: who adds one next starts another task.
+                // Do this under the lock, so that the next insertion starts a new task.
                 self.closing.store(false, Ordering::Relaxed);
                 return;
             }
@@ -236,7 +237,7 @@ impl Endpoint {
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder.timer(TokioTimer::new()).keep_alive_interval(PROBE).keep_alive_timeout(PROBE).adaptive_window(true);
         let (sender, connection) = builder.handshake(TokioIo::new(self.connect().await?)).await?;
-        // What becomes of it is seen by whoever sends.
+        // Senders observe any connection error.
         tokio::spawn(async move { drop(connection.await) });
         Ok(sender)
     }
@@ -252,7 +253,7 @@ async fn shake_hands(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
 ) -> Result<http1::SendRequest<Body>, Error> {
     let (sender, connection) = http1::Builder::new().handshake(TokioIo::new(stream)).await?;
-    // What becomes of it is seen by whoever sends.
+    // Senders observe any connection error.
     tokio::spawn(async move { drop(connection.with_upgrades().await) });
     Ok(sender)
 }

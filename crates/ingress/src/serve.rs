@@ -1,4 +1,4 @@
-//! Clients' connections, from accepting to closing. Main type: [`Server`].
+//! Accepts and serves client connections.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -26,57 +26,57 @@ use crate::answer::{Client, answer};
 use crate::certificates::Tls;
 use crate::stream;
 
-/// How long a client may take for a handshake, or to answer a ping (HTTP/2).
+/// Timeout for a TLS handshake and for an HTTP/2 ping.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// How long a connection may be without a whole head of a request.
+/// A connection is closed after this long without a complete request head.
 const IDLE: Duration = Duration::from_secs(60);
 
-/// What was sent and not taken for so long ends a connection: its reader is gone, or reads nothing.
+/// `TCP_USER_TIMEOUT`: the connection fails if the client is gone or stops reading for this long.
 const UNREAD: Duration = Duration::from_secs(60);
 
-/// Largest head of a request, in bytes. More is 431.
+/// Maximum request head size in bytes. Larger requests get 431.
 const HEAD_BYTES: usize = 64 << 10;
 
-/// Fields of a request's head.
+/// Maximum number of request headers.
 const HEADERS_MAX: usize = 128;
 
-/// Requests at once on one connection (HTTP/2).
+/// Maximum concurrent HTTP/2 streams per connection.
 const STREAMS_MAX: u32 = 128;
 
-/// Wait after the kernel could not accept: it has no descriptors left.
+/// Delay after `accept` fails, for example when out of file descriptors.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// A client's connection, with TLS or without.
+/// A client connection, with or without TLS.
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for T {}
 
-/// How a port is spoken to.
+/// A listening port's protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
     Plain,
     Tls,
-    /// As the listener says that has the address and port which the client asked for.
+    /// Determined by the Gateway listener for the connection's original destination.
     Translated,
 }
 
-/// One port.
+/// The server for one port.
 pub(crate) struct Server {
     pub(crate) state: Arc<State>,
     pub(crate) port: u16,
     pub(crate) mode: Mode,
     pub(crate) tls: Tls,
-    /// Taken when the port is to end.
+    /// Taken when the port shuts down.
     pub(crate) graceful: Arc<Mutex<Option<GracefulShutdown>>>,
 }
 
-/// Whether a connection has work, and since when it has not.
+/// Tracks a connection's active requests and idle time.
 #[derive(Debug)]
 pub(crate) struct Activity {
     requests: AtomicUsize,
     since: Instant,
-    /// Milliseconds after `since` at which the last request ended.
+    /// When the last request finished, in milliseconds after `since`.
     last: AtomicU64,
 }
 
@@ -85,7 +85,7 @@ impl Activity {
         Self { requests: AtomicUsize::new(0), since: Instant::now(), last: AtomicU64::new(0) }
     }
 
-    /// How long there has been no request.
+    /// Returns how long the connection has had no request.
     fn idle(&self) -> Duration {
         match self.requests.load(Ordering::Relaxed) {
             0 => self.since.elapsed().saturating_sub(Duration::from_millis(self.last.load(Ordering::Relaxed))),
@@ -94,7 +94,7 @@ impl Activity {
     }
 }
 
-/// Marks a request until dropped.
+/// Counts as an active request until dropped.
 struct Busy(Arc<Activity>);
 
 impl Busy {
@@ -113,13 +113,13 @@ impl Drop for Busy {
 }
 
 impl Server {
-    /// Takes connections for ever.
+    /// Accepts connections until aborted.
     pub(crate) async fn accept(self: Arc<Self>, listener: TcpListener) {
         while let Ok(place) = self.state.places.clone().acquire_owned().await {
             match listener.accept().await {
                 Ok((stream, client)) => drop(tokio::spawn(self.clone().connection(stream, client, place))),
                 Err(error) => {
-                    debug!(%error, port = self.port, "not accepted");
+                    debug!(%error, port = self.port, "cannot accept a connection");
                     sleep(PAUSE).await;
                 }
             }
@@ -127,7 +127,7 @@ impl Server {
     }
 
     async fn connection(self: Arc<Self>, stream: TcpStream, client: SocketAddr, place: OwnedSemaphorePermit) {
-        // Without them a connection works all the same.
+        // The connection works without these options.
         let _ = stream.set_nodelay(true);
         let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(UNREAD));
         let Some(client) = self.client(&stream, client, place) else { return };
@@ -138,7 +138,7 @@ impl Server {
         }
     }
 
-    /// `None` where it came to an address that no Gateway has.
+    /// Returns `None` if the original destination belongs to no Gateway.
     fn client(&self, stream: &TcpStream, from: SocketAddr, place: OwnedSemaphorePermit) -> Option<Client> {
         let (gateway, port, secure) = match self.mode {
             Mode::Translated => {
@@ -151,12 +151,12 @@ impl Server {
         Some(Client { address: from.ip().to_canonical(), gateway, port, secure, named: None, _place: Arc::new(place) })
     }
 
-    /// Whether something is true of the port that a client came to.
+    /// Applies `test` to the table and port that a client connected to.
     fn holds(&self, client: &Client, test: fn(&Table, u16) -> bool) -> bool {
         self.state.table.load().at(client.gateway, client.port).is_some_and(|table| test(table, client.port))
     }
 
-    /// Where some TLS ends at a backend, the client's first words tell which.
+    /// On a port with passthrough routes, the SNI name decides whether TLS is terminated here.
     async fn pass_or_terminate(&self, stream: TcpStream, client: Client) {
         let Ok(Ok((stream, host))) = timeout(PATIENCE, stream::hello(stream)).await else { return };
         let rule = self.state.table.load().at(client.gateway, client.port).and_then(|at| at.stream(client.port, &host));
@@ -166,7 +166,7 @@ impl Server {
         }
     }
 
-    /// A port that only passes TLS on shows no certificate: the connection is closed.
+    /// Terminates TLS. On a passthrough-only port, closes the connection instead.
     async fn terminate(&self, stream: impl Stream, client: Client) {
         if !self.holds(&client, Table::terminates) {
             return;
@@ -177,8 +177,8 @@ impl Server {
                 let named = stream.get_ref().1.server_name().map(|name| Arc::from(host::of_authority(name)));
                 self.serve(stream, Client { named, ..client }).await;
             }
-            Ok(Err(error)) => debug!(%error, "no TLS"),
-            Err(_) => debug!("no TLS in time"),
+            Ok(Err(error)) => debug!(%error, "TLS handshake failed"),
+            Err(_) => debug!("TLS handshake timed out"),
         }
     }
 
@@ -204,18 +204,18 @@ impl Server {
                 return;
             }
             if let Ok(ended) = timeout(left, connection.as_mut()).await {
-                return ended.unwrap_or_else(|error| debug!(%error, "a client's connection ended"));
+                return ended.unwrap_or_else(|error| debug!(%error, "client connection failed"));
             }
         }
     }
 }
 
-/// What the client asked for, before the kernel translated it (`SO_ORIGINAL_DST`).
+/// Returns the destination before DNAT (`SO_ORIGINAL_DST`).
 fn destination(stream: &TcpStream) -> Option<SocketAddr> {
     let (socket, local) = (SockRef::from(stream), stream.local_addr().ok()?);
     let original =
         if local.ip().to_canonical().is_ipv4() { socket.original_dst_v4() } else { socket.original_dst_v6() };
-    // A connection that the kernel does not track was not translated.
+    // A connection without a conntrack entry was not translated.
     original.map_or(Some(local), |original| original.as_socket())
 }
 

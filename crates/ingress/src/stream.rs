@@ -1,5 +1,5 @@
-//! TLS that ends at the backend: the client's first words are read for the host it wants, and passed on with all that follows. Main
-//! functions: [`hello`] and [`pass`]. Spec: RFC 6066, section 3.
+//! TLS passthrough: reads the SNI name from the ClientHello (RFC 6066, section 3) and forwards the whole stream to a
+//! backend.
 
 use std::io;
 use std::pin::Pin;
@@ -17,22 +17,22 @@ use tracing::debug;
 
 use crate::State;
 
-/// Most bytes until the host is known: one record of TLS.
+/// Maximum bytes read to find the SNI name: one TLS record.
 const HELLO_BYTES: usize = 17 << 10;
 
-/// How long a backend may take to accept.
+/// Backend connect timeout.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Endpoints that are tried.
+/// Maximum endpoints tried.
 const TRIES: usize = 4;
 
-/// A connection whose first bytes were read already.
+/// A connection that replays the bytes that were already read.
 pub(crate) struct Replayed {
     first: Bytes,
     stream: TcpStream,
 }
 
-/// Reads until it is known which host the client wants; empty where it does not say.
+/// Reads the ClientHello and returns the SNI name, which is empty if there is none.
 pub(crate) async fn hello(mut stream: TcpStream) -> io::Result<(Replayed, String)> {
     let (mut acceptor, mut read) = (Acceptor::default(), BytesMut::new());
     loop {
@@ -55,7 +55,7 @@ pub(crate) async fn hello(mut stream: TcpStream) -> io::Result<(Replayed, String
     }
 }
 
-/// Passes bytes on both ways, to one of the rule's backends.
+/// Relays bytes between the client and one of the rule's backends.
 pub(crate) async fn pass(state: &Arc<State>, rule: &Rule, mut client: Replayed) {
     let Some(backend) = rule.choose(|total| rand::random_range(0..total)) else { return };
     let mut tried = Vec::new();
@@ -65,7 +65,7 @@ pub(crate) async fn pass(state: &Arc<State>, rule: &Rule, mut client: Replayed) 
         let Some((endpoint, _)) = next else { return };
         if let Ok(Ok(mut stream)) = timeout(PATIENCE, endpoint.connect()).await {
             if let Err(error) = copy_bidirectional(&mut client, &mut stream).await {
-                debug!(%error, "a connection that passed by broke");
+                debug!(%error, "TLS passthrough connection failed");
             }
             return;
         }

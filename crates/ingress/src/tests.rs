@@ -1,4 +1,4 @@
-//! The proxy against small servers of hyper.
+//! Tests the proxy against small hyper servers.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ use crate::body::{Body, empty, text};
 mod gateways;
 mod protection;
 
-/// What a backend says: the request's line and headers, its own body, or what it wants to speak.
+/// A test backend. Depending on the request, it echoes the request line and headers, the body, or an upgraded stream.
 async fn backend(name: &'static str, mut request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
     if request.headers().contains_key("upgrade") {
         let side = hyper::upgrade::on(&mut request);
@@ -81,7 +81,7 @@ async fn start(name: &'static str) -> SocketAddr {
     address
 }
 
-/// Nobody else has a port.
+/// No ports are reserved.
 fn none() -> BTreeSet<u16> {
     BTreeSet::new()
 }
@@ -111,7 +111,7 @@ fn table(ports: &[(u16, Protocol)], rules: Vec<Rule>) -> Table {
     Table::new([("one", &Source { listeners: listeners.collect(), routes, ..Source::default() })])
 }
 
-/// A proxy at a free port, with these rules and endpoints.
+/// Starts a proxy on a free port with these rules and endpoints.
 async fn proxy(rules: Vec<Rule>, places: &[(&str, &[SocketAddr])]) -> (Proxy, u16) {
     let (proxy, port) = (Proxy::default(), free().await);
     assert!(proxy.route(table(&[(port, Protocol::Http)], rules), &none()).await.is_empty());
@@ -138,7 +138,7 @@ fn get(path: &str) -> Request<Full<Bytes>> {
 }
 
 #[tokio::test]
-async fn requests_reach_their_backend_which_knows_who_asks() {
+async fn forwards_requests_with_forwarding_headers() {
     let web = start("web").await;
     let (_proxy, port) =
         proxy(vec![rule("/", "web", Speaks::Http1), rule("/none", "none", Speaks::Http1)], &[("web", &[web])]).await;
@@ -157,7 +157,7 @@ async fn requests_reach_their_backend_which_knows_who_asks() {
 }
 
 #[tokio::test]
-async fn bodies_pass_both_ways_and_upgrades_go_on() {
+async fn streams_bodies_and_relays_upgrades() {
     let web = start("web").await;
     let limited = Rule { body_limit: Some(10), ..rule("/small", "web", Speaks::Http1) };
     let (_proxy, port) = proxy(vec![rule("/", "web", Speaks::Http1), limited], &[("web", &[web])]).await;
@@ -197,14 +197,14 @@ async fn grpc_keeps_its_trailers() {
 }
 
 #[tokio::test]
-async fn a_dead_endpoint_costs_no_request() {
+async fn fails_over_from_dead_endpoint() {
     let (web, refusing) = (start("web").await, SocketAddr::from(([127, 0, 0, 1], free().await)));
     let (proxy, port) = proxy(vec![rule("/", "web", Speaks::Http1)], &[("web", &[refusing, web])]).await;
     for _ in 0..20 {
         let request = Request::post("/").header("host", "a.test").body(Full::new(Bytes::from("once"))).unwrap();
         assert_eq!(ask(port, request).await.0, 200);
     }
-    // One that takes a request and falls silent, until its machine is known to be dead.
+    // This endpoint accepts a request and hangs until its node is marked dead.
     let silent = TcpListener::bind("127.0.0.2:0").await.unwrap();
     let address = silent.local_addr().unwrap();
     proxy.reach(reached(&[("web", &[address])]), &[]);
@@ -215,18 +215,18 @@ async fn a_dead_endpoint_costs_no_request() {
 }
 
 #[tokio::test]
-async fn a_closed_connection_is_not_met_again() {
+async fn closed_backend_connection_is_not_reused() {
     let web = start("web").await;
     let (_proxy, port) = proxy(vec![rule("/", "web", Speaks::Http1)], &[("web", &[web])]).await;
     let late = Rule { backend_timeout: Some(50), ..rule("/never", "web", Speaks::Http1) };
     assert_eq!(ask(port, get("/")).await.0, 200);
     assert!(_proxy.route(table(&[(port, Protocol::Http)], vec![late]), &none()).await.is_empty());
     assert_eq!(ask(port, get("/never")).await.0, 504);
-    assert_eq!(ask(port, get("/")).await.0, 404, "the new table counts at once");
+    assert_eq!(ask(port, get("/")).await.0, 404, "the new table applies immediately");
 }
 
 #[tokio::test]
-async fn clients_are_shown_the_certificate_of_the_name_they_ask_for() {
+async fn selects_certificate_by_sni() {
     let web = start("web").await;
     let (proxy, port) = (Proxy::default(), free().await);
     let secret = Name::new("d", "tls");
@@ -249,14 +249,14 @@ async fn clients_are_shown_the_certificate_of_the_name_they_ask_for() {
         assert_eq!(shown == *made.cert.der(), expect, "{name}");
         stream.write_all(b"GET / HTTP/1.1\r\nhost: a.test\r\nconnection: close\r\n\r\n").await.unwrap();
         let mut answer = String::new();
-        // Some servers end without a farewell.
+        // Some servers close without a TLS close_notify.
         let _ = stream.read_to_string(&mut answer).await;
         assert!(answer.starts_with("HTTP/1.1 200") && answer.contains("x-forwarded-proto: https"), "{answer}");
     }
 }
 
 #[tokio::test]
-async fn a_taken_port_is_told_and_had_later() {
+async fn port_in_use_is_reported_and_retried() {
     let (other, proxy) = (TcpListener::bind("0.0.0.0:0").await.unwrap(), Proxy::default());
     let port = other.local_addr().unwrap().port();
     let wanted = || table(&[(port, Protocol::Http)], Vec::new());
@@ -270,9 +270,9 @@ async fn a_taken_port_is_told_and_had_later() {
 }
 
 #[tokio::test]
-async fn one_port_serves_each_gateways_address_as_its_own_listeners_say() {
+async fn translated_port_serves_each_gateway_address() {
     let (web, port) = (start("web").await, free().await);
-    // Nothing translates here: the listeners have the very port that the proxy has for them.
+    // There is no DNAT in this test, so the listeners use the proxy's translated port directly.
     let part = |address: &str, protocol, hosts: &[&str]| routing::source::Dedicated {
         gateway: Name::new("d", address),
         addresses: vec![address.parse().unwrap()],

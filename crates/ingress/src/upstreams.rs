@@ -1,4 +1,4 @@
-//! Where Services' ports lead, as last told. Main type: [`Upstreams`].
+//! The current endpoints of each Service port.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -11,33 +11,33 @@ use routing::{Name, Port};
 
 use crate::pool::Endpoint;
 
-/// One endpoint of a Service's port.
+/// One endpoint of a Service port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// Where it is.
+    /// The endpoint's address.
     pub address: SocketAddr,
-    /// How the Service says that it is spoken to.
+    /// The protocol that the Service specifies, if any.
     pub speaks: Option<Speaks>,
 }
 
-/// See the file's head.
+/// The endpoints and connection pools of all Service ports.
 #[derive(Debug, Default)]
 pub struct Upstreams {
     services: HashMap<(Name, Port), Upstream>,
     endpoints: HashMap<SocketAddr, Arc<Endpoint>>,
 }
 
-/// The endpoints of one Service's port.
+/// The endpoints of one Service port.
 #[derive(Debug)]
 pub(crate) struct Upstream {
     endpoints: Vec<Arc<Endpoint>>,
-    /// How the Service says that it is spoken to.
+    /// The protocol that the Service specifies, if any.
     pub(crate) speaks: Option<Speaks>,
     next: AtomicUsize,
 }
 
 impl Upstreams {
-    /// The newer ones; endpoints that stay keep their connections.
+    /// Builds the next version. Unchanged endpoints keep their connections.
     pub(crate) fn next(&self, places: BTreeMap<(Name, Port), Vec<Place>>) -> Self {
         let mut endpoints: HashMap<SocketAddr, Arc<Endpoint>> = HashMap::new();
         let mut endpoint = |place: &Place| {
@@ -54,22 +54,22 @@ impl Upstreams {
         Self { services, endpoints }
     }
 
-    /// Gives up what waits for endpoints that are gone because their machine is.
+    /// Aborts the requests that are waiting for removed endpoints on dead nodes.
     pub(crate) fn give_up(&self, next: &Self, dead: &[IpNet]) {
         let gone = self.endpoints.iter().filter(|(address, _)| !next.endpoints.contains_key(address));
         let is_dead = |address: &SocketAddr| dead.iter().any(|range| range.contains(&address.ip()));
         gone.filter(|(address, _)| is_dead(address)).for_each(|(_, endpoint)| endpoint.lost.cancel());
     }
 
-    /// The endpoints of a Service's port; `None` where there is no such port.
+    /// Returns the endpoints of a Service port, or `None` if it does not exist.
     pub(crate) fn get(&self, service: &Name, port: &Port) -> Option<&Upstream> {
         self.services.get(&(service.clone(), port.clone()))
     }
 }
 
 impl Upstream {
-    /// The endpoint whose turn it is, of those not tried yet: one that did not fail lately, where there is one. Tells whether
-    /// others are left.
+    /// Selects an untried endpoint round-robin, preferring one that has not failed recently. Also returns whether
+    /// others remain.
     pub(crate) fn choose(&self, tried: &[SocketAddr]) -> Option<(Arc<Endpoint>, bool)> {
         let (count, first) = (self.endpoints.len(), self.next.fetch_add(1, Ordering::Relaxed));
         let turn = || (0..count).map(|at| &self.endpoints[first.wrapping_add(at) % count]);

@@ -1,4 +1,4 @@
-//! Draws up what this machine and its pods use. Main type: [`Accountant`].
+//! Collects the resource usage of the node and its pods.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,49 +19,49 @@ use super::volumes::mounts::blocking;
 use super::{Uid, host_facts};
 use supervisor::Error;
 
-/// How far apart two looks are that tell how fast something grows, where somebody asks again and again.
+/// The interval between the two snapshots of a rate under regular polling.
 const APART: Duration = Duration::from_secs(10);
 
-/// The same for the first who asks: he waits for as long.
+/// The interval for the first request, which has to wait this long.
 const SOON: Duration = Duration::from_secs(1);
 
-/// What was seen so long ago says nothing of now.
+/// Snapshots older than this are discarded.
 const OLD: Duration = Duration::from_secs(90);
 
-/// See the file's head.
+/// Takes snapshots of resource usage on demand.
 #[derive(Debug)]
 pub struct Accountant {
     kubelet: Arc<KubeletContext>,
     drawn: Mutex<Drawn>,
 }
 
-/// Accounts to compare others with.
+/// Earlier snapshots for computing rates.
 #[derive(Debug, Default)]
 struct Drawn {
     last: Option<Arc<Accounts>>,
-    /// Older than those by [`APART`].
+    /// At least [`RATE_WINDOW`] older than `last`.
     before: Option<Arc<Accounts>>,
 }
 
 impl Accountant {
-    /// Of this machine's pods.
+    /// Creates a collector for this node.
     pub fn new(kubelet: Arc<KubeletContext>) -> Self {
         Self { kubelet, drawn: Mutex::default() }
     }
 
-    /// The accounts of now.
+    /// Takes a snapshot.
     ///
     /// # Errors
-    /// Where the runtime does not answer.
+    /// Fails if the runtime does not respond.
     pub async fn draw(&self) -> Result<Arc<Accounts>, Error> {
         Ok(self.compare().await?.0)
     }
 
-    /// The accounts of now, and earlier ones that tell how fast things grow. Who asks first waits for `SOON`: nobody looks as long
-    /// as nobody asks.
+    /// Returns a new snapshot and an earlier one for computing rates. Snapshots are taken only on demand, so the first
+    /// request waits for a second.
     ///
     /// # Errors
-    /// Where the runtime does not answer.
+    /// Fails if the runtime does not respond.
     pub async fn measure(&self) -> Result<(Arc<Accounts>, Arc<Accounts>), Error> {
         let (now, before) = self.compare().await?;
         let rest = SOON.saturating_sub(between(&now, &before));
@@ -125,7 +125,7 @@ impl Accountant {
         })
     }
 
-    /// All but what its groups have used.
+    /// Collects a pod's stats, except for cgroup usage.
     async fn pod(&self, pod: &model::Pod, running: Vec<(runtime::Container, u32, Timestamp)>) -> Pod {
         let group = cgroup_parent(&self.kubelet.facts().cgroup_root, pod);
         let devices = match running.first() {
@@ -155,14 +155,15 @@ impl Accountant {
         }
     }
 
-    /// What ended meanwhile has used nothing.
+    /// Fills in the cgroup usage. A cgroup that has disappeared reports zero.
     async fn add_usage(&self, pods: &mut [Pod]) {
         let groups = pods.iter().flat_map(|pod| pod.containers.iter().map(|one| &one.group).chain([&pod.group]));
         let used = self.kubelet.runtime.usage(groups.map(PathBuf::from).collect()).await.unwrap_or_default();
         let of = |group: &str| used.get(Path::new(group)).copied();
         for pod in pods {
             pod.usage = of(&pod.group).unwrap_or_default();
-            // In a kernel of the pod's own containers have no groups here: one that is alone used all.
+            // In a sandbox with its own kernel, containers have no host cgroups. A single container gets the pod's
+            // usage.
             let otherwise = if pod.containers.len() == 1 { pod.usage } else { Usage::default() };
             pod.containers.iter_mut().for_each(|one| one.usage = of(&one.group).unwrap_or(otherwise));
         }
@@ -174,7 +175,7 @@ impl Accountant {
         if found.is_empty() {
             return Vec::new();
         }
-        // A disk may take its time.
+        // Filesystem calls can block.
         let kubelet = self.kubelet.clone();
         let measured = blocking(move || {
             let with_disk = found.into_iter().filter_map(|(volume, name, folder)| {

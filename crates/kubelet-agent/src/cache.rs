@@ -1,4 +1,5 @@
-//! What runs on this machine, as the runtime lists it: a pod anew after each change of it, all now and then. Main type: [`RuntimeCache`].
+//! A cache of the runtime's sandboxes, containers and images. A pod is relisted after each change, and everything is
+//! relisted periodically.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,27 +17,28 @@ use tracing::debug;
 
 use super::Uid;
 
-/// How long an image that was found counts as present. One removed meanwhile fails its next container, which looks anew.
+/// How long an image lookup is cached. If the image is removed meanwhile, the next container creation fails and
+/// triggers a new lookup.
 const IMAGE_FRESH: Duration = Duration::from_secs(60);
 
-/// Images remembered; past it all are forgotten and looked up anew.
+/// Maximum number of cached images. The cache is cleared when it is full.
 const IMAGES_MAX: usize = 1024;
 
-/// With more pods than this waiting for a listing, one of all is quicker.
+/// If more pods than this are waiting for a relist, listing everything is faster.
 const SINGLY_MAX: u64 = 8;
 
-/// What is to be listed.
+/// What to relist.
 #[derive(Clone, Copy, Debug)]
 pub enum Scope<'a> {
     /// Everything.
     All,
-    /// The pod of this uid.
+    /// The pod with this UID.
     Pod(&'a str),
-    /// The pods that these are of.
+    /// The pods that own these containers.
     Containers(&'a [ContainerId]),
 }
 
-/// What the runtime has of one pod: all attempts.
+/// All sandbox and container attempts of one pod.
 #[derive(Debug, Default, PartialEq)]
 struct Listed {
     pod: PodRef,
@@ -45,32 +47,32 @@ struct Listed {
 }
 
 impl Listed {
-    /// A sandbox that has a process is a container to the runtime.
+    /// Returns whether `id` belongs to this pod. The runtime treats a sandbox with a process as a container.
     fn has(&self, id: &ContainerId) -> bool {
         self.containers.iter().any(|one| one.id == *id)
             || self.sandboxes.iter().any(|one| one.id.as_str() == id.as_str())
     }
 }
 
-/// What runs, as last listed.
+/// The runtime's state as of the last listing.
 pub struct RuntimeCache {
     runtime: Arc<dyn ContainerRuntime>,
     pods: RwLock<Option<BTreeMap<Uid, Listed>>>,
     silence: watch::Sender<Option<Silence>>,
     images: RwLock<BTreeMap<String, (Image, Instant)>>,
-    /// Listings asked for, and up to which of them one of all has begun after.
+    /// The number of relist requests. `done` is the last request that a full listing has covered.
     wanted: AtomicU64,
     done: tokio::sync::Mutex<u64>,
 }
 
 impl std::fmt::Debug for RuntimeCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RuntimeCache").field("silence", &*self.silence.borrow()).finish_non_exhaustive()
+        f.debug_struct("RuntimeCache").field("outage", &*self.silence.borrow()).finish_non_exhaustive()
     }
 }
 
 impl RuntimeCache {
-    /// Nothing is known until [`RuntimeCache::refresh`].
+    /// Creates a cache that is empty until [`RuntimeCache::refresh`].
     pub fn new(runtime: Arc<dyn ContainerRuntime>) -> Self {
         Self {
             runtime,
@@ -82,26 +84,26 @@ impl RuntimeCache {
         }
     }
 
-    /// Whether the runtime was ever heard, and answered last time.
+    /// Returns whether the cache is populated and the last request to the runtime succeeded.
     pub fn is_known(&self) -> bool {
         self.pods.read().is_some() && self.silence.borrow().is_none()
     }
 
-    /// That the runtime does not answer, if so.
+    /// Returns the current runtime outage, if any.
     pub fn silence(&self) -> Option<Silence> {
         self.silence.borrow().clone()
     }
 
-    /// Changes when the runtime falls silent or answers again.
+    /// Returns a receiver that is notified when the runtime stops or resumes responding.
     pub fn told(&self) -> watch::Receiver<Option<Silence>> {
         self.silence.subscribe()
     }
 
-    /// Lists again, from a time after this call, one listing after the other. Returns the pods that changed, which may be others, too: nobody
-    /// else is told of them.
+    /// Relists `scope` with a listing that starts after this call. Listings are serialized. Returns the pods that
+    /// changed, which may include pods outside `scope`; no other caller is notified of them.
     ///
     /// # Errors
-    /// What the runtime says; what was known stays.
+    /// Returns the runtime's error. The cached state is kept.
     pub async fn refresh(&self, scope: Scope<'_>) -> Result<BTreeSet<Uid>, RuntimeError> {
         let mine = self.wanted.fetch_add(1, Ordering::AcqRel) + 1;
         let mut done = self.done.lock().await;
@@ -110,25 +112,25 @@ impl RuntimeCache {
         }
         let covers = self.wanted.load(Ordering::Acquire);
         let is_few = |uids: &BTreeSet<Uid>| uids.len() as u64 + covers - mine <= SINGLY_MAX;
-        // What fails for one pod says nothing of the runtime yet.
+        // A failure for one pod does not mean that the runtime is down.
         if let Some(uids) = self.pods_in(scope).filter(is_few)
             && let Ok(listed) = self.list_some(&uids).await
         {
             return Ok(self.take(Some(uids), listed));
         }
         let listed = self.list_all().await.inspect_err(|error| {
-            debug!(%error, "the runtime does not list");
-            // Without its causes, which say the same once more.
+            debug!(%error, "cannot list the runtime's containers");
+            // Omit the error's sources, which only repeat it.
             self.hear(Some(error.to_string()));
         })?;
         *done = covers;
         let changed = self.take(None, listed);
-        // Whoever is woken by this looks at what was listed.
+        // Notify last, because the woken tasks read the new listing.
         self.hear(None);
         Ok(changed)
     }
 
-    /// Which pods are meant; `None` for all, and where only a listing of all can tell.
+    /// Returns the pods in `scope`, or `None` if a full listing is needed.
     fn pods_in(&self, scope: Scope<'_>) -> Option<BTreeSet<Uid>> {
         let pods = self.pods.read();
         let pods = pods.as_ref().filter(|_| self.silence.borrow().is_none())?;
@@ -140,7 +142,7 @@ impl RuntimeCache {
         }
     }
 
-    /// Puts a listing of these pods, or of all, in the place of what was known; tells where that differs.
+    /// Replaces the cached state of the given pods, or of all pods. Returns the pods that changed.
     fn take(&self, of: Option<BTreeSet<Uid>>, mut listed: BTreeMap<Uid, Listed>) -> BTreeSet<Uid> {
         let mut pods = self.pods.write();
         let pods = pods.get_or_insert_default();
@@ -166,7 +168,7 @@ impl RuntimeCache {
     }
 
     async fn list_all(&self) -> Result<BTreeMap<Uid, Listed>, RuntimeError> {
-        // Containers first: one made in between has its sandbox in the second list.
+        // List containers first, so that every listed container's sandbox is in the second list.
         Ok(by_pod(self.runtime.containers().await?, self.runtime.sandboxes().await?))
     }
 
@@ -178,7 +180,7 @@ impl RuntimeCache {
         Ok(pods)
     }
 
-    /// What the runtime has of a pod.
+    /// Copies a pod's sandboxes and containers into `observed`.
     pub fn of(&self, uid: &str, observed: &mut Observed) {
         if let Some(listed) = self.pods.read().as_ref().and_then(|pods| pods.get(uid)) {
             observed.sandboxes.clone_from(&listed.sandboxes);
@@ -186,22 +188,22 @@ impl RuntimeCache {
         }
     }
 
-    /// All containers, also those that ended.
+    /// Returns all containers, including exited ones.
     pub fn containers(&self) -> Vec<Container> {
         self.pods.read().iter().flatten().flat_map(|(_, listed)| &listed.containers).cloned().collect()
     }
 
-    /// Digests of the images that they have.
+    /// Returns the image digests of all containers.
     pub fn images_in_use(&self) -> BTreeSet<String> {
         self.containers().into_iter().map(|one| one.image_digest).collect()
     }
 
-    /// Whose the runtime's things are.
+    /// Returns the pods that have a sandbox or container.
     pub fn pods(&self) -> Vec<PodRef> {
         self.pods.read().iter().flatten().map(|(_, listed)| listed.pod.clone()).collect()
     }
 
-    /// The images that are present of these references.
+    /// Returns the images that are present for the given references.
     pub async fn images(&self, references: BTreeSet<String>) -> BTreeMap<String, Image> {
         let mut found = BTreeMap::new();
         for reference in references {
@@ -218,7 +220,7 @@ impl RuntimeCache {
         {
             return Some(image.clone());
         }
-        // A reference that is none, and a runtime that does not answer, have no image; the pull says why.
+        // An invalid reference or a runtime error counts as a missing image. The pull then reports the cause.
         let image = self.runtime.image(reference).await.ok().flatten().map(Image::from)?;
         let mut images = self.images.write();
         if images.len() >= IMAGES_MAX {
@@ -228,7 +230,7 @@ impl RuntimeCache {
         Some(image)
     }
 
-    /// Looks images up anew.
+    /// Clears the image cache.
     pub fn forget_images(&self) {
         self.images.write().clear();
     }
@@ -256,7 +258,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_what_is_asked_for_is_listed_and_each_change_is_told_once() {
+    async fn relists_only_requested_pods_and_reports_changes_once() {
         let runtime = Arc::new(MemoryRuntime::default());
         let cache = RuntimeCache::new(runtime.clone());
         let run = async |uid: &str| {
@@ -265,14 +267,14 @@ mod tests {
         };
         let changed = async |scope| Vec::from_iter(cache.refresh(scope).await.unwrap());
         let a = run("a").await;
-        assert_eq!(changed(Scope::Pod("b")).await, ["a"], "the first listing is of all");
+        assert_eq!(changed(Scope::Pod("b")).await, ["a"], "the first listing is a full one");
         run("b").await;
         run("c").await;
         assert_eq!(changed(Scope::Pod("b")).await, ["b"]);
         runtime.remove_sandbox(&a).await.unwrap();
         let (known, unknown) = ([a.to_string().into()], [ContainerId::from("other".to_owned())]);
         assert_eq!(changed(Scope::Containers(&known)).await, ["a"]);
-        assert_eq!(changed(Scope::Containers(&unknown)).await, ["c"], "whose it is only a listing of all tells");
+        assert_eq!(changed(Scope::Containers(&unknown)).await, ["c"], "only a full listing finds the owner");
         assert!(changed(Scope::All).await.is_empty());
         assert_eq!(cache.pods().iter().map(|pod| &pod.uid).collect::<Vec<_>>(), ["b", "c"]);
     }

@@ -1,6 +1,7 @@
-//! Runs probes and hooks: a command in a container, or a question over the network from the node's own namespace.
-//! Main type: [`Checks`]. The texts are those upstream's kubelet and its HTTP client show.
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#types-of-probe>.
+//! Runs probes and lifecycle hooks, either as a command in the container or as a request from the host's network
+//! namespace. Error messages match upstream's kubelet and Go's HTTP client.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#types-of-probe>.
 
 use std::time::Duration;
 
@@ -15,20 +16,20 @@ use super::network::told;
 mod grpc;
 mod http;
 
-/// Most output of a check that is kept, in bytes; upstream's number.
+/// Maximum retained output in bytes, as upstream.
 const OUTPUT_MAX: u64 = 10 << 10;
 
-/// Probes and hooks of one container.
+/// Runs the probes and hooks of one container.
 pub struct Checks<'a> {
-    /// Who runs it.
+    /// The runtime of the container.
     pub runtime: &'a dyn ContainerRuntime,
-    /// Which.
+    /// The container ID.
     pub container: ContainerId,
 }
 
 impl std::fmt::Debug for Checks<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Checks").field("container", &self.container).finish_non_exhaustive()
+        f.debug_struct("Prober").field("container", &self.container).finish_non_exhaustive()
     }
 }
 
@@ -52,10 +53,10 @@ impl Checks<'_> {
         }
     }
 
-    /// Runs a hook to its end.
+    /// Runs a hook to completion.
     ///
     /// # Errors
-    /// What users read.
+    /// Returns the message to show to users.
     pub async fn hook(&self, check: &Check) -> Result<(), String> {
         match check {
             Check::Exec { command } => match self.exec(command).await? {
@@ -68,7 +69,7 @@ impl Checks<'_> {
         }
     }
 
-    /// Exit code and output of a command; dropping it kills it.
+    /// Runs a command and returns its exit code and output. Dropping the future kills the command.
     async fn exec(&self, command: &[String]) -> Result<(i32, String), String> {
         let spec = ExecSpec { command: command.to_vec(), ..ExecSpec::default() };
         let exec = self.runtime.exec(&self.container, &spec).await.map_err(|error| told(&error))?;
@@ -88,22 +89,22 @@ impl Checks<'_> {
     }
 }
 
-/// Reads to the end and keeps the start.
+/// Drains a stream and returns its first `OUTPUT_MAX` bytes.
 async fn read(stream: impl AsyncRead + Unpin) -> Vec<u8> {
     let mut kept = Vec::new();
     let mut start = stream.take(OUTPUT_MAX);
-    // What was read before an error counts.
+    // Keep whatever was read before an error.
     let _ = start.read_to_end(&mut kept).await;
     let _ = tokio::io::copy(&mut start.into_inner(), &mut tokio::io::sink()).await;
     kept
 }
 
-/// `host:port`, an IPv6 address in brackets.
+/// Formats `host:port`, with brackets around an IPv6 address.
 fn join(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// A duration as Go prints whole seconds and milliseconds.
+/// Formats a duration like Go, for whole seconds and milliseconds.
 fn go(duration: Duration) -> String {
     let seconds = duration.as_secs();
     match (seconds, duration.subsec_millis()) {
@@ -114,7 +115,7 @@ fn go(duration: Duration) -> String {
     }
 }
 
-/// A refused connection in the words of Go's dialer.
+/// Formats a connection error like Go's dialer.
 fn dial_error(address: &str, error: &std::io::Error) -> String {
     use std::io::ErrorKind;
     let why = match error.kind() {

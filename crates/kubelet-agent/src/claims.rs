@@ -1,8 +1,10 @@
-//! Devices that pods claim: their drivers make them ready before a pod's sandbox is made, and put them away once its containers have
-//! ended. Main type: [`Claims`]. Spec: <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/dra/v1/api.proto>.
+//! Dynamic resource allocation (DRA). Drivers prepare a pod's claimed devices before its sandbox is created, and
+//! unprepare them after its containers have exited.
 //!
-//! What drivers are asked for is written down before and after, so that a new process neither asks twice nor forgets. What a container needs
-//! for its devices is described by files of the node (`devices/cdi.rs`).
+//! State is checkpointed before and after each driver call, so a restarted kubelet neither repeats nor forgets one. CDI
+//! spec files on the node describe what a container needs for its devices (`devices/cdi.rs`).
+//!
+//! See <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/dra/v1/api.proto>.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
@@ -32,65 +34,65 @@ mod driver;
 pub mod slices;
 mod wire;
 
-/// The row of what registers.
+/// The plugin type under which DRA drivers register.
 pub(crate) const SORT: Sort = Sort { kind: "DRAPlugin", register, leave };
 
-/// How long drivers that run may take to be known as this process starts.
+/// How long to wait at startup for running drivers to be discovered.
 const START: Duration = Duration::from_secs(10);
 
-/// See the file's head.
+/// Tracks DRA drivers and the claims that they have prepared.
 #[derive(Debug)]
 pub struct Claims {
-    /// What is written down.
+    /// The checkpoint file.
     file: PathBuf,
     drivers: watch::Sender<BTreeMap<String, Driver>>,
-    /// Set once it is known which drivers have registered.
+    /// Set once the initial plugin discovery is complete.
     looked: watch::Sender<bool>,
-    /// Claims that drivers were asked to make ready, by their uids.
+    /// The claims that drivers were asked to prepare, by UID.
     records: Mutex<BTreeMap<Uid, Record>>,
-    /// Drivers are asked for one thing about a claim at a time.
+    /// Per-claim locks that serialize driver calls.
     turns: Mutex<HashMap<Uid, Weak<tokio::sync::Mutex<()>>>>,
 }
 
-/// What became of a claim on this node.
+/// The checkpointed state of a claim on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Record {
     pub(crate) namespace: String,
     pub(crate) name: String,
     drivers: BTreeSet<String>,
-    /// Uids of the pods that have it.
+    /// UIDs of the pods that use the claim.
     pods: BTreeSet<Uid>,
-    /// All drivers have answered.
+    /// Whether all drivers have prepared it.
     is_ready: bool,
     pub(crate) devices: Vec<Device>,
 }
 
-/// A device that is ready.
+/// A prepared device.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Device {
     pub(crate) driver: String,
     pub(crate) pool: String,
     pub(crate) device: String,
-    /// Requests of the claim that it is for; none: all.
+    /// The claim's requests that the device satisfies. Empty means all.
     requests: Vec<String>,
-    /// As files of the node name it.
+    /// CDI device IDs.
     pub(crate) cdi: Vec<String>,
 }
 
-/// What a file says of claims: nothing where there is none yet.
+/// Loads the checkpoint. A missing file gives an empty state.
 fn written(file: &Path) -> BTreeMap<Uid, Record> {
     let Ok(text) = std::fs::read(file) else { return BTreeMap::new() };
     let records = serde_json::from_slice(&text);
     records.unwrap_or_else(|error| {
-        warn!(%error, file = %file.display(), "the file is damaged: drivers may not hear that the claims in it have ended");
+        warn!(%error, file = %file.display(), "the DRA checkpoint is corrupt; the claims in it may never be unprepared");
         BTreeMap::new()
     })
 }
 
 impl Claims {
-    /// With what is written down in a file.
+    /// Loads the state from the checkpoint `file`.
     pub fn new(file: PathBuf) -> Self {
         let records = Mutex::new(written(&file));
         Self {
@@ -102,22 +104,22 @@ impl Claims {
         }
     }
 
-    /// All that had registered before is known.
+    /// Marks the initial plugin discovery as complete.
     pub(crate) fn looked(&self) {
         self.looked.send_if_modified(|looked| !std::mem::replace(looked, true));
     }
 
-    /// Pods whose devices drivers hold ready.
+    /// Returns the pods that have prepared claims.
     pub fn pods(&self) -> Vec<Uid> {
         self.records.lock().values().flat_map(|record| record.pods.iter().cloned()).collect()
     }
 
-    /// Whether drivers hold devices ready for a pod.
+    /// Returns whether a pod has prepared claims.
     pub fn has(&self, pod: &str) -> bool {
         self.records.lock().values().any(|record| record.pods.contains(pod))
     }
 
-    /// Claims that a container has, and the devices of each that are its own.
+    /// Returns a container's claims, each with only the devices for that container.
     pub(crate) fn of_container(&self, pod: &Value, container: &str) -> Vec<Record> {
         let records = self.records.lock();
         let named = |(claim, request): &(String, String)| {
@@ -128,20 +130,20 @@ impl Claims {
         wanted(pod, container).iter().filter_map(named).collect()
     }
 
-    /// Adds to a container what it needs for the devices that it claims.
+    /// Applies the CDI edits for a container's claimed devices to its spec.
     ///
     /// # Errors
-    /// Where no file of the node describes one.
+    /// Fails if no CDI spec describes one of the devices.
     pub(crate) fn give(&self, pod: &Value, spec: &mut ContainerSpec) -> Result<(), String> {
         let records = self.of_container(pod, &spec.name);
         let names = records.into_iter().flat_map(|record| record.devices).flat_map(|device| device.cdi).collect();
         cdi::equip(&names, cdi::FOLDERS, spec)
     }
 
-    /// Has drivers make all claims of a pod ready.
+    /// Prepares all of a pod's claims.
     ///
     /// # Errors
-    /// What they say, or that one is not there; in upstream's words.
+    /// Fails, in upstream's wording, if a driver returns an error or is not registered.
     pub(crate) async fn prepare(&self, kubelet: &KubeletContext, pod: &Value) -> Result<(), String> {
         for name in names(pod)? {
             let namespace = meta::namespace(pod);
@@ -196,10 +198,10 @@ impl Claims {
         })
     }
 
-    /// Has drivers put away what only this pod had.
+    /// Releases a pod's claims, and unprepares those that no other pod uses.
     ///
     /// # Errors
-    /// What they say, or that one is not there.
+    /// Fails if a driver returns an error or is not registered.
     pub(crate) async fn release(&self, pod: &str) -> Result<(), String> {
         let own = |(uid, record): (&Uid, &Record)| record.pods.contains(pod).then(|| uid.clone());
         let claims: Vec<Uid> = self.records.lock().iter().filter_map(own).collect();
@@ -222,7 +224,7 @@ impl Claims {
         Ok(())
     }
 
-    /// Changes what is known, in memory and on disk.
+    /// Updates the state and writes the checkpoint.
     fn note<T>(&self, change: impl FnOnce(&mut BTreeMap<Uid, Record>) -> T) -> Result<T, String> {
         let mut records = self.records.lock();
         let told = change(&mut records);
@@ -243,7 +245,7 @@ impl Claims {
     }
 
     async fn driver(&self, name: &str) -> Result<Driver, String> {
-        // As this process starts, those that run have yet to be asked.
+        // At startup, running drivers may not have been discovered yet.
         let mut looked = self.looked.subscribe();
         let _ = timeout(START, looked.wait_for(|looked| *looked)).await.map(drop);
         let found = self.drivers.borrow().get(name).cloned();
@@ -252,7 +254,7 @@ impl Claims {
 }
 
 impl Device {
-    /// Whether it is for a request, which may be called by the alternative that was met; an empty one means all.
+    /// Returns whether the device satisfies `request`, ignoring subrequest names. An empty request matches all.
     fn is_for(&self, request: &str) -> bool {
         let short = |name: &str| name.split('/').next().unwrap_or_default().to_owned();
         let mut names = self.requests.iter();
@@ -260,14 +262,14 @@ impl Device {
     }
 }
 
-/// Names of a pod's claims.
+/// Returns the names of a pod's ResourceClaims.
 fn names(pod: &Value) -> Result<Vec<String>, String> {
     let mut names = Vec::new();
     for wanted in items(pod, "/spec/resourceClaims") {
         let told = items(pod, "/status/resourceClaimStatuses").iter().any(|one| one["name"] == wanted["name"]);
         match claim_of_pod(pod, wanted) {
             Some(name) => names.push(name.to_owned()),
-            // It has turned out to need none.
+            // No claim was needed for this entry.
             None if told => {}
             None => {
                 let (namespace, name) = (meta::namespace(pod), meta::name(pod));
@@ -279,12 +281,12 @@ fn names(pod: &Value) -> Result<Vec<String>, String> {
     Ok(names)
 }
 
-/// The claim for resources that drivers provide in place of device plugins.
+/// Returns the claim for extended resources that DRA drivers provide instead of device plugins.
 fn extended(pod: &Value) -> Option<&str> {
     pod.pointer("/status/extendedResourceClaimStatus/resourceClaimName").and_then(Value::as_str)
 }
 
-/// Claims and requests that a container has; an empty request means all.
+/// Returns a container's (claim, request) pairs. An empty request means all.
 fn wanted(pod: &Value, container: &str) -> Vec<(String, String)> {
     let lists = ["/spec/initContainers", "/spec/containers", "/spec/ephemeralContainers"];
     let spec = lists.iter().flat_map(|list| items(pod, list)).find(|one| text(one, "/name") == container);
@@ -300,18 +302,18 @@ fn wanted(pod: &Value, container: &str) -> Vec<(String, String)> {
     all
 }
 
-/// Takes in a driver.
+/// Registers a driver.
 fn register(kubelet: &KubeletContext, info: Info) -> BoxFuture<'_, Result<(), String>> {
     let socket = Socket::at(kubelet.facts().root.here(info.endpoint.as_ref()));
     let registered = Driver::of(socket, &info).map(|driver| {
         kubelet.claims.drivers.send_modify(|drivers| _ = drivers.insert(info.name, driver));
-        // Pods may wait for it.
+        // Pods may be waiting for this driver.
         kubelet.claims.pods().iter().for_each(|uid| kubelet.wake(uid));
     });
     Box::pin(std::future::ready(registered))
 }
 
-/// While a driver is replaced there are two of its name, and the new one stays.
+/// Deregisters a driver. During a rolling update two instances share a name, and the newer one is kept.
 fn leave(kubelet: &KubeletContext, info: &Info) {
     kubelet.claims.drivers.send_if_modified(|drivers| {
         let is_it = drivers.get(&info.name).is_some_and(|driver| driver.endpoint == info.endpoint);
@@ -349,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_has_the_devices_that_it_names() {
+    fn container_gets_only_its_requested_devices() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("claims.json");
         let claims = Claims::new(file.clone());
@@ -364,7 +366,7 @@ mod tests {
         let gpus = vec![device("1", &["big/first"]), device("2", &["small"]), device("3", &[])];
         claims.note(|all| all.insert("1".into(), record("p-gpu", gpus))).unwrap();
         claims.note(|all| all.insert("2".into(), record("shared", vec![device("4", &[])]))).unwrap();
-        // What is written down is known to the next process.
+        // The checkpoint survives a restart.
         let claims = Claims::new(file);
         let check = |container: &str, expect: &str| {
             let all = claims.of_container(&pod(), container).into_iter().flat_map(|one| one.devices);

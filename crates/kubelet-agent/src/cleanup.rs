@@ -1,5 +1,7 @@
-//! Finds what pods that are gone left behind: folders and logs. Sandboxes and network attachments are found by listing.
-//! What belongs to no pod is taken away by [`kubelet::pod::plan_orphan`], woken like any pod; logs are put away by [`super::kept_logs`].
+//! Finds the directories and logs that deleted pods left behind. Leftover sandboxes and network attachments are found
+//! by listing.
+//!
+//! An orphaned pod is synced like any other pod and cleaned up by `plan_orphan`. Its logs are moved to the log archive.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,20 +13,21 @@ use api::meta;
 use super::Uid;
 use super::context::KubeletContext;
 
-/// Folders looked at; more wait for the next time.
+/// Maximum directories per scan. The rest wait for the next scan.
 const FOLDERS_MAX: usize = 10_000;
 
-/// A log outlives its pod in its place by this much, so that who reads the end of it comes to the end.
+/// How long a log stays in place after its pod is gone, so that readers can reach its end.
 const LOG_GRACE: Duration = Duration::from_secs(60);
 
-/// Uids of the pods that have a folder.
+/// Returns the UIDs of the pods that have a directory.
 pub fn folders(pods: &Path) -> BTreeSet<Uid> {
     let entries = fs::read_dir(pods).into_iter().flatten().flatten().take(FOLDERS_MAX);
     let folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     folders.filter_map(|entry| entry.file_name().into_string().ok()).collect()
 }
 
-/// Folders of logs of pods that are gone: neither at the API nor with anything that runs. `None` while that is not known.
+/// Returns the log directories of pods that exist neither in the API nor on the node. Returns `None` until both are
+/// known.
 pub fn logs(kubelet: &KubeletContext) -> Option<BTreeSet<String>> {
     if !kubelet.pods.synced() || !kubelet.cache.is_known() {
         return None;
@@ -52,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_folders_count_as_pods() {
+    fn only_directories_count_as_pods() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("uid-1")).unwrap();
         fs::write(dir.path().join("pods.sealed"), "").unwrap();

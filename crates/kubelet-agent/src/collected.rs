@@ -1,8 +1,10 @@
-//! Containers' logs where those look who collect logs: `pods/<namespace>_<name>_<uid>/<container>/<attempt>.log` below `/var/log`, and a
-//! link to each in `containers` beside it. Main functions: [`prepare`], [`link`], [`clean`]. Spec:
-//! <https://kubernetes.io/docs/concepts/cluster-administration/logging/#log-location-node>.
+//! Puts container logs where log collectors expect them:
+//! `/var/log/pods/<namespace>_<name>_<uid>/<container>/<attempt>.log`, with a symlink to each in `/var/log/containers`.
 //!
-//! The node's own folder has a link to the folder of each of its pods: others may have theirs beside them.
+//! Other nodes on the machine may use the same location, so the node's own log directory has a symlink to the directory
+//! of each of its pods.
+//!
+//! See <https://kubernetes.io/docs/concepts/cluster-administration/logging/#log-location-node>.
 
 use std::fs;
 use std::io;
@@ -11,13 +13,13 @@ use std::path::{Path, PathBuf};
 
 use tracing::warn;
 
-/// Longest name of a file.
+/// Maximum length of a file name.
 const NAME_MAX: usize = 255;
 
-/// Makes the folder of a log; a pod's is made among those of `collected`, where that can be.
+/// Creates the directory for a log. The pod's directory is created under `collected` if possible.
 ///
 /// # Errors
-/// Where it cannot be made.
+/// Fails if the directory cannot be created.
 pub fn prepare(collected: &Path, log: &Path) -> io::Result<()> {
     let Some(folder) = log.parent() else { return Ok(()) };
     if let Some((pod, name)) = folder.parent().and_then(|pod| Some((pod, pod.file_name()?)))
@@ -29,7 +31,7 @@ pub fn prepare(collected: &Path, log: &Path) -> io::Result<()> {
             .and_then(|()| symlink(&there, pod));
         match made {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                warn!(%error, folder = %there.display(), "logs are kept where nobody collects them");
+                warn!(%error, folder = %there.display(), "cannot create the pod's log directory; log collectors will not find its logs");
             }
             _ => {}
         }
@@ -37,10 +39,10 @@ pub fn prepare(collected: &Path, log: &Path) -> io::Result<()> {
     fs::create_dir_all(folder)
 }
 
-/// Links to the log of a container: `of` is its pod's name, its namespace, its own name and its id.
+/// Creates the symlink to a container's log in `containers`.
 ///
 /// # Errors
-/// Where it cannot.
+/// Fails if the symlink cannot be created.
 pub fn link(collected: &Path, log: &Path, [pod, namespace, container, id]: [&str; 4]) -> io::Result<()> {
     let Some(there) = log.parent().filter(|folder| folder.exists()).map(as_collected) else { return Ok(()) };
     let (file, folder) = (log.file_name().unwrap_or_default(), collected.join("containers"));
@@ -54,17 +56,17 @@ pub fn link(collected: &Path, log: &Path, [pod, namespace, container, id]: [&str
     }
 }
 
-/// A container's folder by its name among those that are collected. Links further up are not resolved: where `/var/log` is one, a
-/// collector's pod has what it leads to as `/var/log`, and under no other name.
+/// Returns a container's log directory as a path under the collected directory. Symlinks further up are not resolved:
+/// if `/var/log` is a symlink, a collector's pod sees its target only as `/var/log`.
 fn as_collected(folder: &Path) -> PathBuf {
     let pod = folder.parent().and_then(|pod| fs::read_link(pod).ok());
     pod.zip(folder.file_name()).map_or_else(|| folder.to_owned(), |(pod, container)| pod.join(container))
 }
 
-/// Removes the folder of a pod's logs, wherever it is.
+/// Removes a pod's log directory, following the symlink if it is one.
 ///
 /// # Errors
-/// Where it cannot.
+/// Fails if it cannot be removed.
 pub fn remove(pod: &Path) -> io::Result<()> {
     if let Ok(there) = fs::read_link(pod) {
         match fs::remove_dir_all(there) {
@@ -75,13 +77,13 @@ pub fn remove(pod: &Path) -> io::Result<()> {
     fs::remove_dir_all(pod)
 }
 
-/// Removes links to logs that are gone.
+/// Removes dangling log symlinks.
 pub fn clean(collected: &Path) {
     let pods = collected.join("pods");
     for link in fs::read_dir(collected.join("containers")).into_iter().flatten().flatten() {
         let ours = fs::read_link(link.path()).is_ok_and(|log| log.starts_with(&pods) && !log.exists());
         if ours && let Err(error) = fs::remove_file(link.path()) {
-            warn!(%error, link = %link.path().display(), "a link to a log that is gone stays");
+            warn!(%error, link = %link.path().display(), "cannot remove a dangling log symlink");
         }
     }
 }
@@ -91,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn logs_are_among_those_that_are_collected_and_go_with_their_pod() {
+    fn logs_are_in_standard_location_and_removed_with_pod() {
         let dir = tempfile::tempdir().unwrap();
         let (own, collected) = (dir.path().join("data/logs/pods"), dir.path().join("var-log"));
         let log = own.join("n_p_uid/c/0.log");
@@ -118,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn logs_of_an_earlier_release_stay_where_they_are() {
+    fn logs_of_earlier_release_stay_in_place() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("logs/pods/n_p_uid/c/0.log");
         fs::create_dir_all(log.parent().unwrap()).unwrap();
@@ -129,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn links_stay_within_a_folder_that_is_a_link_itself() {
+    fn links_do_not_resolve_symlinked_log_root() {
         let dir = tempfile::tempdir().unwrap();
         let (log, collected) = (dir.path().join("logs/pods/n_p_uid/c/0.log"), dir.path().join("var-log"));
         fs::create_dir(dir.path().join("other-disk")).unwrap();

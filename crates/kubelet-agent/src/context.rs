@@ -1,4 +1,4 @@
-//! What the parts of a kubelet share. Main type: [`KubeletContext`].
+//! State shared by all parts of the kubelet.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -34,42 +34,42 @@ use super::users::UserRanges;
 use node_api::Api;
 use supervisor::Handle;
 
-/// What the replicated membership says of a node, and what of the cluster's facts its pods need.
+/// What the kubelet needs from the replicated membership and cluster settings.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Membership {
-    /// What the Node object tells.
+    /// The data published in the Node object.
     pub registration: Registration,
-    /// How many nodes the cluster has.
+    /// The number of nodes in the cluster.
     pub nodes: usize,
-    /// The domain of Services' names.
+    /// The cluster DNS domain.
     pub domain: String,
-    /// Where pods ask for names.
+    /// The cluster DNS addresses.
     pub dns: Vec<IpAddr>,
-    /// Of all pods and Services.
+    /// The pod and Service CIDRs.
     pub ranges: Vec<ipnet::IpNet>,
-    /// What is set for all kubelets, as written; see [`kubelet::config`].
+    /// The unparsed cluster-wide kubelet configuration.
     pub kubelet_config: Option<String>,
-    /// ServiceAccount tokens from before this second (Unix time) are to be renewed: another key signs them now.
+    /// ServiceAccount tokens issued before this Unix time must be renewed, because the signing key was rotated.
     pub tokens_since: Option<i64>,
 }
 
-/// Where things are on this machine.
+/// The kubelet's directories on this machine.
 #[derive(Clone, Debug)]
 pub struct Places {
-    /// Folder of the pods' folders: `<dataDir>/pods`.
+    /// Pod directories: `<dataDir>/pods`.
     pub pods: PathBuf,
-    /// Folder of the containers' logs: `<dataDir>/logs/pods`.
+    /// Container logs: `<dataDir>/logs/pods`.
     pub logs: PathBuf,
-    /// Where logs are collected: `/var/log`.
+    /// Where log collectors look: `/var/log`.
     pub collected: PathBuf,
-    /// Folder of the volumes that outlive their pods: `<dataDir>/volumes`.
+    /// Volumes that outlive their pods: `<dataDir>/volumes`.
     pub volumes: PathBuf,
-    /// Folder of the profiles that `seccompProfile.localhostProfile` names: `<dataDir>/seccomp`.
+    /// Profiles for `seccompProfile.localhostProfile`: `<dataDir>/seccomp`.
     pub seccomp: PathBuf,
 }
 
 impl Places {
-    /// Those of a data directory, and where logs are collected.
+    /// Derives the paths from the data directory and the log collection directory.
     #[must_use]
     pub fn within(data: &Path, collected: &Path) -> Self {
         let at = |name: &str| data.join(name);
@@ -83,76 +83,76 @@ impl Places {
     }
 }
 
-/// What the parts of a kubelet share.
+/// State shared by all parts of the kubelet.
 pub struct KubeletContext {
     /// Name of this node.
     pub name: String,
-    /// What the cluster says of this node and to all kubelets.
+    /// This node's membership and the cluster-wide settings.
     pub membership: watch::Receiver<Option<Arc<Membership>>>,
-    /// Where things are.
+    /// The kubelet's directories.
     pub places: Places,
-    /// The API, as this node.
+    /// An API client with this node's identity.
     pub api: Api,
-    /// Who runs containers.
+    /// The container runtime.
     pub runtime: Arc<dyn ContainerRuntime>,
-    /// Who attaches pods; none until it is opened.
+    /// The pod network. `None` until it is opened.
     pub network: watch::Sender<Option<Arc<dyn Network>>>,
-    /// Why the network could not be opened, if so.
+    /// The error, if the pod network could not be opened.
     pub network_error: RwLock<Option<String>>,
-    /// What runs.
+    /// The cached state of the runtime.
     pub cache: RuntimeCache,
-    /// How images came.
+    /// Records of which credentials pulled each image.
     pub pulled: Arc<Pulled>,
-    /// Other nodes' images; none in a world of one node.
+    /// Fetches images from other nodes. `None` if there are no peers.
     pub peer_images: Option<Arc<dyn FetchImage>>,
-    /// Pods of this node.
+    /// The pods bound to this node.
     pub pods: Pods,
-    /// Pods as this node knew them when it last ran.
+    /// The pods checkpointed by the previous run.
     pub last_known: Arc<PodStore>,
-    /// Objects that pods refer to.
+    /// The objects that pods reference.
     pub references: Watched,
-    /// Tells of events.
+    /// The Event recorder.
     pub recorder: Recorder,
     /// The Node object, once it is known.
     pub node: watch::Sender<Option<Arc<Value>>>,
-    /// See [`NodeFacts`].
+    /// Node settings for the planner.
     pub facts: RwLock<Arc<NodeFacts>>,
-    /// Programs that know credentials for registries.
+    /// Image credential provider plugins.
     pub providers: Providers,
-    /// Devices that plugins offer.
+    /// The device plugin manager.
     pub devices: Arc<Devices>,
-    /// Drivers of devices, and what they hold ready.
+    /// DRA drivers and prepared claims.
     pub claims: Claims,
-    /// Drivers of storage, and what they mounted.
+    /// CSI drivers and mounted volumes.
     pub csi: Csi,
-    /// Where its own endpoint listens, if it does.
+    /// The port of the kubelet API, if it is served.
     pub port: Option<u16>,
-    /// Which ids are pods' own.
+    /// The ID ranges allocated to pods with user namespaces.
     pub users: UserRanges,
-    /// What the runtime can do; asked once.
+    /// The runtime's features, queried once.
     pub features: OnceCell<Features>,
-    /// Where the runtime keeps images; asked once.
+    /// The runtime's image directory, queried once.
     pub images_folder: OnceCell<Option<PathBuf>>,
-    /// Pods that have to go.
+    /// Pods that must be evicted.
     pub evictions: Mutex<BTreeMap<Uid, Eviction>>,
-    /// The machine goes down.
+    /// Whether the node is shutting down.
     pub shutting_down: watch::Sender<bool>,
-    /// Tells whoever waits that a pod was looked at: it is after everything that changes it.
+    /// Notified after every pod sync, which follows every change to a pod.
     pub planned: Notify,
-    /// Wakes pods.
+    /// Queues pod syncs.
     pub handle: OnceLock<Handle<Uid>>,
-    /// This machine is no node any more: no pod is its.
+    /// Set when the node is leaving the cluster. All of its pods then count as deleted.
     pub ending: AtomicBool,
 }
 
 impl std::fmt::Debug for KubeletContext {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("KubeletContext").field("name", &self.name).field("places", &self.places).finish_non_exhaustive()
+        f.debug_struct("KubeletContext").field("name", &self.name).field("paths", &self.places).finish_non_exhaustive()
     }
 }
 
 impl KubeletContext {
-    /// Has a pod's tokens renewed that were signed by a key which has a successor: they count as at their end.
+    /// Marks tokens signed by a rotated key as expired, so that they are renewed.
     pub fn age_tokens(&self, observed: &mut Observed) {
         let since = self.membership.borrow().as_ref().and_then(|known| known.tokens_since);
         let Some(since) = since.filter(|since| clock::unix_seconds() >= *since) else { return };
@@ -161,17 +161,17 @@ impl KubeletContext {
         }
     }
 
-    /// Whether pods can be looked after: what runs is known, and there is a network to attach to.
+    /// Returns whether pods can be synced: the runtime's state and the pod list are known, and the network is open.
     pub fn is_ready(&self) -> bool {
         self.cache.is_known() && self.network.borrow().is_some() && (self.pods.synced() || self.last_known.is_loaded())
     }
 
-    /// Whether the pods of this node are known: only then does an absence say anything.
+    /// Returns whether the pod list is authoritative, so that a missing pod is really deleted.
     pub fn knows_pods(&self) -> bool {
         self.pods.synced() || self.ending.load(Ordering::Relaxed)
     }
 
-    /// A pod of this node by its uid: as the API has it, else, until that is known, as this node last knew it.
+    /// Returns a pod by UID from the API, or from the checkpoint until the pod list has synced.
     pub fn pod(&self, uid: &str) -> Option<Arc<Value>> {
         if self.ending.load(Ordering::Relaxed) {
             return None;
@@ -180,14 +180,14 @@ impl KubeletContext {
         found.or_else(|| if self.pods.synced() { None } else { self.last_known.get(uid) })
     }
 
-    /// Pods that have not ended.
+    /// Returns the pods that are not in a terminal phase.
     pub fn running(&self) -> Vec<Arc<Pod>> {
         let is_over = |pod: &Value| ["Succeeded", "Failed"].contains(&text(pod, "/status/phase"));
         let all = self.pods.list();
         all.iter().filter(|pod| !is_over(pod)).filter_map(|pod| self.pods.read(pod).ok()).collect()
     }
 
-    /// What this machine has now, and what is to be left of it.
+    /// Returns the host's current resources and health, with the eviction thresholds.
     pub async fn machine(&self) -> Facts {
         let images = self.images_folder.get_or_try_init(|| self.runtime.images_folder()).await.ok().cloned().flatten();
         let network_error = self.network_error.read().clone();
@@ -200,31 +200,31 @@ impl KubeletContext {
         }
     }
 
-    /// What the runtime can do.
+    /// Returns the runtime's features.
     ///
     /// # Errors
-    /// Where it does not answer.
+    /// Fails if the runtime does not respond.
     pub async fn features(&self) -> Result<&Features, RuntimeError> {
         self.features.get_or_try_init(|| self.runtime.features()).await
     }
 
-    /// What is to be told to plans.
+    /// Returns the node settings for the planner.
     pub fn facts(&self) -> Arc<NodeFacts> {
         self.facts.read().clone()
     }
 
-    /// Where a pod is attached, if it is.
+    /// Returns a pod's network, if it is attached.
     pub fn attachment(&self, uid: &str) -> Option<PodAddresses> {
         let network = self.network.borrow().clone()?;
         network.attachment(uid).map(|found| PodAddresses { namespace: found.netns, addresses: found.addresses })
     }
 
-    /// A pod's folder.
+    /// Returns a pod's directory.
     pub fn pod_dir(&self, uid: &str) -> PathBuf {
         self.places.pods.join(uid)
     }
 
-    /// Plan for a pod, soon.
+    /// Queues a sync of a pod.
     pub fn wake(&self, uid: &str) {
         if let Some(handle) = self.handle.get() {
             handle.refresh(uid.to_owned());

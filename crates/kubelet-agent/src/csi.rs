@@ -1,8 +1,9 @@
-//! Drivers of storage on this node, and the volumes that they mount. Main type: [`Csi`].
-//! Spec: <https://github.com/container-storage-interface/spec/blob/master/spec.md>.
+//! The CSI drivers on this node and the volumes that they mount.
 //!
-//! What a driver was asked for is written down beside the volume before it is asked (`csi/record.rs`), so that it is asked to take it away again
-//! whatever ends in between. `node` tells the cluster which drivers there are, `mount` and `unmount` ask them.
+//! Each operation is recorded next to the volume before the driver is called (`csi/record.rs`), so the volume is
+//! unmounted even after a crash. `csi_node` publishes the drivers to the cluster. `mount` and `unmount` call them.
+//!
+//! See <https://github.com/container-storage-interface/spec/blob/master/spec.md>.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
@@ -36,39 +37,39 @@ mod unmount;
 pub mod usage;
 mod wire;
 
-/// The row of what registers.
+/// The plugin type under which CSI drivers register.
 pub(crate) const SORT: Sort = Sort { kind: "CSIPlugin", register, leave: |kubelet, info| leave(kubelet, &info.name) };
 
-/// How long drivers that run may take to be known as this process starts.
+/// How long to wait at startup for running drivers to be discovered.
 const START: Duration = Duration::from_secs(10);
 
-/// A pod and the name of one of its volumes, as drivers know it.
+/// A pod's UID and the name of a volume as the driver knows it.
 type Key = (Uid, String);
 
-/// One operation on a volume at a time.
+/// Serializes the operations on one volume.
 type Turn = tokio::sync::Mutex<()>;
 
-/// See the file's head.
+/// Tracks CSI drivers and their volumes on this node.
 #[derive(Debug)]
 pub struct Csi {
     root: Root,
     drivers: watch::Sender<BTreeMap<String, Driver>>,
-    /// Set once it is known which drivers have registered.
+    /// Set once the initial plugin discovery is complete.
     looked: watch::Sender<bool>,
-    /// What drivers have mounted or are asked for, or were before this process.
+    /// Volumes that are mounted or being mounted, including those from an earlier run.
     volumes: Mutex<BTreeMap<Key, Record>>,
     turns: Mutex<HashMap<(String, String), Weak<Turn>>>,
-    /// How full they are, as their drivers said last.
+    /// The latest volume stats from the drivers.
     usage: Mutex<usage::Told>,
-    /// Changes with the volumes.
+    /// Notified when `volumes` changes.
     changed: watch::Sender<()>,
 }
 
-/// A driver that has registered.
+/// A registered CSI driver.
 #[derive(Clone, Debug)]
 struct Driver {
     socket: Socket,
-    /// What it says of this node.
+    /// The driver's `NodeGetInfo` response.
     info: NodeInfo,
 }
 
@@ -81,7 +82,7 @@ impl Driver {
         self.socket.ask(method, question).await
     }
 
-    /// What it can do.
+    /// Returns the driver's node service capabilities.
     async fn capabilities(&self) -> Result<Vec<i32>, Status> {
         let told: Capabilities = self.ask("/csi.v1.Node/NodeGetCapabilities", Empty {}).await?;
         Ok(told.all.iter().filter_map(|one| Some(one.rpc?.kind)).collect())
@@ -89,7 +90,7 @@ impl Driver {
 }
 
 impl Csi {
-    /// With the volumes that are written down in the kubelet's folder.
+    /// Loads the volume records from the kubelet root directory.
     pub fn new(root: Root) -> Self {
         Self {
             drivers: watch::Sender::new(BTreeMap::new()),
@@ -102,36 +103,36 @@ impl Csi {
         }
     }
 
-    /// All that had registered before is known.
+    /// Marks the initial plugin discovery as complete.
     pub(crate) fn looked(&self) {
         self.looked.send_if_modified(|looked| !std::mem::replace(looked, true));
     }
 
-    /// Changes with what is mounted.
+    /// Returns a receiver that is notified when the volumes change.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 
-    /// Pods that drivers mounted volumes for.
+    /// Returns the pods that have CSI volumes.
     pub fn pods(&self) -> Vec<Uid> {
         self.volumes.lock().keys().map(|(uid, _)| uid.clone()).collect()
     }
 
-    /// Whether a pod has volumes of drivers.
+    /// Returns whether a pod has CSI volumes.
     pub fn has(&self, uid: &str) -> bool {
         self.volumes.lock().keys().any(|(of, _)| of == uid)
     }
 
-    /// The words are upstream's, which people search for.
+    /// Returns a registered driver. The error matches upstream, so that users can search for it.
     async fn driver(&self, name: &str) -> Result<Driver, String> {
-        // As this process starts, those that run have yet to be asked.
+        // At startup, running drivers may not have been discovered yet.
         let mut looked = self.looked.subscribe();
         let _ = timeout(START, looked.wait_for(|looked| *looked)).await.map(drop);
         let found = self.drivers.borrow().get(name).cloned();
         found.ok_or_else(|| format!("driver name {name} not found in the list of registered CSI drivers"))
     }
 
-    /// Who holds this is the only one to ask for something about a volume.
+    /// Returns the lock that serializes operations on a volume.
     fn turn(&self, record: &Record) -> Arc<Turn> {
         let mut turns = self.turns.lock();
         turns.retain(|_, turn| turn.strong_count() > 0);
@@ -144,12 +145,12 @@ impl Csi {
         turn
     }
 
-    /// Whether another pod of this node has the same volume.
+    /// Returns whether another pod on this node has the same volume mounted.
     fn is_elsewhere(&self, key: &Key, record: &Record) -> bool {
         self.volumes.lock().iter().any(|(of, one)| of != key && one.state == State::Mounted && one.is_same(record))
     }
 
-    /// Where a volume is staged for all of its pods.
+    /// Returns the staging path, which all pods that use the volume share.
     fn staging(&self, record: &Record) -> PathBuf {
         let all = self.root.join("plugins/kubernetes.io/csi");
         match record.is_device() {
@@ -159,7 +160,7 @@ impl Csi {
     }
 }
 
-/// Takes in a driver.
+/// Registers a driver.
 fn register(kubelet: &KubeletContext, info: Info) -> BoxFuture<'_, Result<(), String>> {
     Box::pin(async move {
         if !info.versions.iter().any(|version| version.trim_start_matches('v').starts_with("1.")) {
@@ -174,7 +175,7 @@ fn register(kubelet: &KubeletContext, info: Info) -> BoxFuture<'_, Result<(), St
         }
         let driver = Driver { socket, info: about };
         kubelet.csi.drivers.send_modify(|drivers| _ = drivers.insert(info.name, driver));
-        // Pods may wait for it.
+        // Pods may be waiting for this driver.
         kubelet.csi.pods().iter().for_each(|uid| kubelet.wake(uid));
         Ok(())
     })
@@ -184,16 +185,16 @@ fn leave(kubelet: &KubeletContext, name: &str) {
     kubelet.csi.drivers.send_modify(|drivers| _ = drivers.remove(name));
 }
 
-/// Notes what became of a volume, in memory and beside it.
+/// Updates a volume's state in memory and on disk.
 async fn note(kubelet: &KubeletContext, key: &Key, state: State) -> Result<(), String> {
     let record = {
         let mut volumes = kubelet.csi.volumes.lock();
-        let record = volumes.get_mut(key).ok_or("the pod needs it no longer")?;
+        let record = volumes.get_mut(key).ok_or("the pod no longer needs the volume")?;
         record.state = state;
         record.clone()
     };
     kubelet.csi.changed.send_replace(());
     let (root, uid) = (kubelet.csi.root.clone(), key.0.clone());
     let saved = super::volumes::mounts::blocking(move || record.save(&root, &uid)).await;
-    saved.inspect_err(|error| warn!(volume = key.1, error, "a volume is not written down"))
+    saved.inspect_err(|error| warn!(volume = key.1, error, "cannot write the volume record"))
 }

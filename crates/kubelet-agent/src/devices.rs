@@ -1,7 +1,8 @@
-//! Devices that vendors' plugins offer, and who has which. Main type: [`Devices`].
-//! Spec: <https://kubernetes.io/docs/concepts/extend-kubernetes/compute-storage-net/device-plugins/>.
+//! The device plugin manager: tracks the devices that plugins advertise and allocates them to containers.
 //!
-//! Who has what is written at the containers themselves: it is known again when this process is. Leaves out: NUMA nodes.
+//! Allocations are stored as container labels, so they survive a kubelet restart. NUMA topology is not supported.
+//!
+//! See <https://kubernetes.io/docs/concepts/extend-kubernetes/compute-storage-net/device-plugins/>.
 
 pub(crate) mod cdi;
 mod plugin;
@@ -33,38 +34,38 @@ use plugin::Plugin;
 
 pub use registry::serve;
 
-/// Of containers: the devices they have, as JSON, by resource.
+/// The container label that holds the allocated devices by resource, as JSON.
 const LABEL: &str = "devices";
 
-/// How long a plugin may be away before what it offered is forgotten; upstream's number.
+/// How long a plugin may be absent before its capacity drops to zero, as upstream.
 const GRACE: Duration = Duration::from_secs(300);
 
-/// Ids of devices by resource.
+/// Device IDs by resource.
 pub(crate) type Held = BTreeMap<String, BTreeSet<String>>;
 
-/// See the file's head.
+/// Tracks device plugins and device allocations.
 #[derive(Debug)]
 pub struct Devices {
-    /// Where plugins look for this node.
+    /// The directory in which plugins register.
     folder: PathBuf,
-    /// Names of resources that plugins have offered, one a line.
+    /// The file that lists the advertised resource names, one per line.
     file: PathBuf,
     offered: RwLock<BTreeMap<String, Offer>>,
-    /// What was given to containers that are still being made. One is served at a time.
+    /// Allocations for containers that are still being created. The lock serializes allocation.
     given: Mutex<BTreeMap<(Uid, String), Held>>,
     changed: watch::Sender<()>,
 }
 
-/// A resource that a plugin offers, or has offered.
+/// A resource that a plugin advertises or advertised before.
 #[derive(Debug)]
 struct Offer {
     plugin: Option<Plugin>,
-    /// Since when there is none.
+    /// When the plugin went away.
     away: Instant,
 }
 
 impl Devices {
-    /// Plugins register in a folder; what they offer is remembered in a file.
+    /// Creates the manager. Plugins register in `dir`, and their resource names are persisted in `file`.
     pub fn new(folder: PathBuf, file: PathBuf) -> Self {
         let known = fs::read_to_string(&file).unwrap_or_default();
         let offer = |name: &str| (name.to_owned(), Offer { plugin: None, away: Instant::now() });
@@ -72,13 +73,13 @@ impl Devices {
         Self { folder, file, offered, given: Mutex::default(), changed: watch::Sender::new(()) }
     }
 
-    /// Changes with what is offered.
+    /// Returns a receiver that is notified when the advertised devices change.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 
-    /// How many devices there are of each resource, and how many of them can be given. While a plugin is away for a moment none can,
-    /// and there are as many as before.
+    /// Returns (capacity, allocatable) for each resource. While a plugin is briefly absent, allocatable is zero and the
+    /// capacity is `None`, which keeps the previous value.
     pub fn counts(&self) -> BTreeMap<String, (Option<usize>, usize)> {
         let count = |offer: &Offer| match &offer.plugin {
             Some(plugin) => plugin.counts(),
@@ -87,25 +88,25 @@ impl Devices {
         self.offered.read().iter().map(|(name, offer)| (name.clone(), count(offer))).collect()
     }
 
-    /// All that can be given, by resource.
+    /// Returns the healthy devices, by resource.
     pub(crate) fn offered(&self) -> Held {
         let offered = self.offered.read();
         let plugins = offered.iter().filter_map(|(name, offer)| Some((name.clone(), offer.plugin.as_ref()?)));
         plugins.map(|(name, plugin)| (name, plugin.healthy())).collect()
     }
 
-    /// What the containers of a pod have, by their names.
+    /// Returns a pod's allocations, by container name.
     pub(crate) fn of_pod(&self, kubelet: &KubeletContext, uid: &str) -> BTreeMap<String, Held> {
         held(kubelet, uid).into_iter().map(|(one, held)| (one.name, held)).collect()
     }
 
-    /// Adds how the devices of a pod's containers are.
+    /// Adds the health of a pod's allocated devices to `observed`.
     pub(crate) fn observe(&self, observed: &mut Observed) {
         let mut held: Vec<_> = observed.containers.iter().filter_map(|one| Some((one, read(one)?))).collect();
         if held.is_empty() {
             return;
         }
-        // Of a name the newest counts.
+        // The latest attempt of each container wins.
         held.sort_by_key(|(one, _)| one.attempt);
         let offered = self.offered.read();
         let health = |resource: &str, id: &str| {
@@ -128,13 +129,13 @@ impl Devices {
         offered.insert(resource.to_owned(), Offer { plugin: Some(plugin), away: Instant::now() });
         let names: Vec<&str> = offered.keys().map(String::as_str).collect();
         if let Err(error) = history::write(&self.file, names.join("\n").as_bytes()) {
-            warn!(%error, "which devices there are was not written down");
+            warn!(%error, "cannot persist the device plugin resource names");
         }
         drop(offered);
         self.changed.send_replace(());
     }
 
-    /// Ends what a plugin has offered, unless another has taken its place.
+    /// Withdraws a plugin's resource, unless another plugin has replaced it.
     fn withdraw(&self, resource: &str, gone: &Plugin) {
         if let Some(offer) = self.offered.write().get_mut(resource)
             && offer.plugin.as_ref().is_some_and(|plugin| plugin.is(gone))
@@ -144,10 +145,10 @@ impl Devices {
         self.changed.send_replace(());
     }
 
-    /// Gives a container the devices that it asks for, and what belongs to them.
+    /// Allocates a container's requested devices and adds them to its spec.
     ///
     /// # Errors
-    /// Where there are none, or their plugin refuses.
+    /// Fails if too few devices are available or the plugin returns an error.
     pub async fn give(&self, kubelet: &KubeletContext, pod: &Pod, spec: &mut ContainerSpec) -> Result<(), String> {
         let Some((_, container)) = pod.container(&spec.name) else { return Ok(()) };
         let wanted = self.wanted(container);
@@ -161,7 +162,7 @@ impl Devices {
         let mut held = Held::new();
         for (resource, count) in wanted {
             let plugin = self.offered.read().get(&resource).and_then(|offer| offer.plugin.clone());
-            let plugin = plugin.ok_or_else(|| format!("no plugin offers {resource} at the moment"))?;
+            let plugin = plugin.ok_or_else(|| format!("no device plugin currently provides {resource}"))?;
             let own = known.own(&spec.name, &resource).filter(|own| own.len() == count && plugin.has(own));
             let ids = match own {
                 Some(own) => own.clone(),
@@ -175,14 +176,14 @@ impl Devices {
         Ok(())
     }
 
-    /// How many devices a container asks for.
+    /// Returns the number of devices that a container requests, by resource.
     fn wanted(&self, container: &Container) -> Vec<(String, usize)> {
         let limits = &container.resources.limits;
         let count = |name: &String| usize::try_from(quantity(limits, name)?.value()).ok().filter(|count| *count > 0);
         self.offered.read().keys().filter_map(|name| Some((name.clone(), count(name)?))).collect()
     }
 
-    /// What all containers have of which the node knows.
+    /// Returns the allocations of all containers on the node.
     fn known(
         &self,
         kubelet: &KubeletContext,
@@ -197,7 +198,7 @@ impl Devices {
                     known.others.push(held);
                     continue;
                 }
-                // What an init container had that is done, those after it may have.
+                // The devices of a finished init container can be reused by later containers.
                 let is_init = pod.spec.init_containers.iter().any(|init| init.name == one.name);
                 let is_done = is_init && matches!(one.state, ContainerState::Exited(_));
                 known.own.insert(one.name, (held, is_done));
@@ -213,7 +214,7 @@ impl Devices {
     }
 }
 
-/// A pod's containers that were given devices, the newest last, and these.
+/// Returns a pod's containers that have allocations, oldest first, with their devices.
 fn held(kubelet: &KubeletContext, uid: &str) -> Vec<(observed::Container, Held)> {
     let mut observed = Observed::default();
     kubelet.cache.of(uid, &mut observed);
@@ -226,11 +227,11 @@ fn read(one: &observed::Container) -> Option<Held> {
     serde_json::from_str(one.labels.get(LABEL)?).ok()
 }
 
-/// Who has which devices, as one pod sees it.
+/// All allocations on the node, from the viewpoint of one pod.
 #[derive(Debug, Default)]
 struct Known {
     others: Vec<Held>,
-    /// By container, and whether that needs them no more.
+    /// The pod's own allocations by container, each with whether the container has finished with it.
     own: BTreeMap<String, (Held, bool)>,
 }
 
@@ -239,7 +240,7 @@ impl Known {
         self.own.get(container)?.0.get(resource)
     }
 
-    /// What a container cannot have.
+    /// Returns the devices that are unavailable to a container.
     fn taken(&self, container: &str, resource: &str) -> BTreeSet<String> {
         let beside = self.own.iter().filter(|(name, (_, is_done))| *name != container && !is_done);
         let all = self.others.iter().chain(beside.map(|(_, (held, _))| held));
@@ -247,7 +248,7 @@ impl Known {
     }
 }
 
-/// Pods that have not ended.
+/// Returns the pods that are not in a terminal phase.
 pub(crate) fn alive(kubelet: &KubeletContext) -> BTreeSet<Uid> {
     let pods = kubelet.pods.list();
     let alive = pods.iter().filter(|pod| !["Succeeded", "Failed"].contains(&text(pod, "/status/phase")));

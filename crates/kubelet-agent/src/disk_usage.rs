@@ -1,7 +1,7 @@
-//! How much a folder takes of the disk, while containers go on changing it. Main function: [`measure`].
+//! Measures the disk usage of a directory while containers are modifying it.
 //!
-//! One folder is open at a time, and on the way back up it is seen that it is the one it was: no link, mount or rename leads
-//! out, and nothing hides at a depth that paths don't reach.
+//! Only one directory is open at a time, and each parent's identity is verified on the way back up. So no symlink,
+//! mount or rename can lead out of the tree, and nothing can hide deeper than the maximum path length.
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -17,16 +17,17 @@ use nix::fcntl::{OFlag, openat};
 use nix::sys::stat::Mode;
 use tokio::time::Instant;
 
-/// Things remembered in one measurement: folders still to be looked into, files with several names. Some 50 bytes each.
+/// Maximum entries tracked in one measurement: pending directories and hard-linked files. Each takes about 50 bytes.
 const MEMORY_MAX: usize = 500_000;
 
-/// Longest time of one measurement: the other pods of the node wait for it.
+/// Maximum duration of one measurement, because the node's other pods wait for it.
 const TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The kernel counts blocks of so many bytes, whatever those of the disk have.
+/// The unit of `st_blocks`, regardless of the filesystem's block size.
 const BLOCK: u64 = 512;
 
-/// Bounds measurements together; what is past it is not counted, which errs in favour of who wrote it.
+/// A memory and time budget shared by several measurements. Whatever exceeds it is not counted, which errs in the pod's
+/// favour.
 #[derive(Debug)]
 pub struct Budget {
     memory: usize,
@@ -34,7 +35,7 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// That of one pod.
+    /// Returns the budget for one pod.
     pub fn whole() -> Self {
         Self { memory: MEMORY_MAX, until: Instant::now() + TIME_MAX }
     }
@@ -44,26 +45,26 @@ impl Budget {
     }
 }
 
-/// A folder on the way down.
+/// A directory on the current path.
 struct Level {
     place: (u64, u64),
     folders: Vec<OsString>,
 }
 
-/// What was counted.
+/// The running total.
 struct Sum<'a> {
     device: u64,
     bytes: u64,
-    /// Files with several names count once.
+    /// Inodes of hard-linked files, which count only once.
     linked: HashSet<u64>,
     budget: &'a mut Budget,
 }
 
-/// Bytes that a folder takes with all that is in it, but for entries of these names right in it. One that is not there takes
-/// none. Blocks.
+/// Returns the disk usage of a directory tree in bytes, skipping the top-level directories in `except`. A missing
+/// directory uses none. Blocking.
 ///
 /// # Errors
-/// Where the folder cannot be read.
+/// Fails if the directory cannot be read.
 pub fn measure(root: &Path, except: &[&str], budget: &mut Budget) -> io::Result<i64> {
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let mut here = match nix::fcntl::open(root, flags, Mode::empty()) {
@@ -77,7 +78,7 @@ pub fn measure(root: &Path, except: &[&str], budget: &mut Budget) -> io::Result<
     let mut above: Vec<Level> = Vec::new();
     while !sum.budget.is_spent() {
         if let Some(name) = level.folders.pop() {
-            // One that is gone by now, or goes while it is read, takes nothing, and must not hide the others.
+            // Skip a directory that has disappeared, and continue with the others.
             let Ok(below) = openat(here.as_fd(), name.as_os_str(), flags, Mode::empty()).map(File::from) else {
                 continue;
             };
@@ -87,7 +88,7 @@ pub fn measure(root: &Path, except: &[&str], budget: &mut Budget) -> io::Result<
         } else {
             let Some(parent) = above.pop() else { break };
             here = openat(here.as_fd(), "..", flags, Mode::empty())?.into();
-            // It was moved meanwhile: what is above it now is nobody's business here.
+            // The directory was moved, so its new parent is outside the tree.
             if place(&here)? != parent.place {
                 break;
             }
@@ -103,10 +104,10 @@ fn place(folder: &File) -> io::Result<(u64, u64)> {
 }
 
 impl Sum<'_> {
-    /// Counts what is right in a folder; its folders are still to be looked into.
+    /// Counts a directory's entries and returns its subdirectories for later.
     fn read(&mut self, folder: &File) -> io::Result<Level> {
         let mut level = Level { place: place(folder)?, folders: Vec::new() };
-        // Leads to this very folder, whatever its path means by now.
+        // This path refers to the open directory, even if it was renamed.
         for entry in fs::read_dir(format!("/proc/self/fd/{}", folder.as_raw_fd()))? {
             if self.budget.is_spent() {
                 break;
@@ -131,11 +132,11 @@ impl Sum<'_> {
 mod tests {
     use super::*;
 
-    /// Bytes of a file that no file system stores elsewhere than in blocks.
+    /// A file size that every filesystem stores in blocks rather than inline.
     const MIB: usize = 1 << 20;
 
     #[test]
-    fn files_count_once_and_only_those_within() {
+    fn counts_files_once_and_stays_inside_tree() {
         let dir = tempfile::tempdir().unwrap();
         let (root, outside) = (dir.path().join("root"), dir.path().join("outside"));
         fs::create_dir_all(root.join("a/b")).unwrap();
@@ -148,7 +149,7 @@ mod tests {
         File::create(root.join("sparse")).unwrap().set_len(1 << 40).unwrap();
         let check = |except: &[&str], least: usize| {
             let found = usize::try_from(measure(&root, except, &mut Budget::whole()).unwrap()).unwrap();
-            assert!((least * MIB..(least * MIB + MIB / 2)).contains(&found), "{found} but for {except:?}");
+            assert!((least * MIB..(least * MIB + MIB / 2)).contains(&found), "{found}, except {except:?}");
         };
         check(&[], 2);
         check(&["a"], 1);
@@ -157,14 +158,14 @@ mod tests {
     }
 
     #[test]
-    fn nothing_hides_in_the_depth() {
+    fn measures_arbitrarily_deep_trees() {
         let dir = tempfile::tempdir().unwrap();
         let mut here = File::open(dir.path()).unwrap();
         let name = "n".repeat(255);
         let open = |folder: &File, name: &str, flags: OFlag| {
             File::from(openat(folder.as_fd(), name, flags, Mode::from_bits_truncate(0o600)).unwrap())
         };
-        // Further down than any path can lead.
+        // Go deeper than the maximum path length.
         for _ in 0..20 {
             nix::sys::stat::mkdirat(here.as_fd(), name.as_str(), Mode::S_IRWXU).unwrap();
             here = open(&here, &name, OFlag::O_DIRECTORY);

@@ -1,7 +1,7 @@
-//! Ends all that runs here, of a machine that is no node any more. Main function: [`all`].
+//! Removes all pods when the node leaves the cluster.
 //!
-//! Every pod counts as gone from the API, so that what takes away the rest of any other pod takes away these. Leaves out
-//! the grace that a pod asks for: who leaves in order has drained the node before.
+//! Every pod is treated as deleted from the API, so the orphan cleanup removes it. Grace periods are not honoured; an
+//! orderly departure drains the node first.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use tokio::time::{Instant, sleep};
 use super::context::KubeletContext;
 use super::feed::wake_all;
 
-/// How long everything may take to end; a container is killed after two seconds.
+/// The overall timeout. Each container is killed after two seconds.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Between two looks at what is left: the listing has no event of its own.
+/// The polling interval, because the runtime cache sends no notifications.
 const LOOK_PERIOD: Duration = Duration::from_millis(100);
 
-/// Ends every pod of this machine. Returns how many were still there when the time was over.
+/// Removes every pod on this node. Returns how many were left at the timeout.
 pub async fn all(kubelet: &KubeletContext) -> usize {
     kubelet.ending.store(true, Ordering::Relaxed);
     wake_all(kubelet);

@@ -1,4 +1,4 @@
-//! Events that this node's kubelet tells of its pods and itself. Main type: [`Recorder`]; counted and written by [`node_api::events`].
+//! Records the kubelet's Events about pods and the node. `api-client` aggregates and writes them.
 
 use api::meta;
 use kubelet::event::PodEvent;
@@ -8,33 +8,33 @@ use serde_json::{Value, json};
 use node_api::Api;
 use node_api::events::{self, Event};
 
-/// Who tells them.
+/// The Events' source component.
 const COMPONENT: &str = "kubelet";
 
-/// Takes events. Cheap to clone; never blocks.
+/// An Event recorder. It is cheap to clone and never blocks.
 #[derive(Clone, Debug)]
 pub struct Recorder(events::Recorder);
 
 impl Recorder {
-    /// Starts what writes them, until the last clone is dropped.
+    /// Starts the writer task, which runs until the last clone is dropped.
     pub fn start(api: Api, node: &str) -> Self {
         Self(events::Recorder::counted(api, node))
     }
 
-    /// Records an event of a pod.
+    /// Records an Event about a pod.
     pub fn pod(&self, object: &Value, event: PodEvent) {
         let Ok(pod) = Pod::read(object) else { return };
         let involved = event.involved_object(&pod, meta::resource_version(object));
         self.record(involved, event.kind(), event.reason, event.message);
     }
 
-    /// Records an event of this node.
+    /// Records an Event about this node.
     pub fn node(&self, node: &str, kind: &'static str, reason: &str, message: &str) {
-        // Upstream's kubelet gives the node's name for its uid.
+        // Upstream's kubelet uses the node's name as its UID.
         self.record(json!({ "kind": "Node", "name": node, "uid": node }), kind, reason, message.to_owned());
     }
 
-    /// Records an event of another object.
+    /// Records an Event about any other object.
     pub fn object(&self, object: &Value, kind: &'static str, reason: &str, message: &str) {
         self.record(events::involved(object), kind, reason, message.to_owned());
     }
@@ -55,7 +55,7 @@ mod tests {
     use node_api_testing::Cluster;
 
     #[tokio::test]
-    async fn the_same_event_is_counted_and_another_is_written() {
+    async fn aggregates_identical_events() {
         let cluster = Cluster::start().await;
         let recorder = Recorder::start(cluster.here(), "n1");
         for message in ["one", "one", "two", "one"] {

@@ -1,6 +1,9 @@
-//! Measures what pods with limits use of the disk, and has those ended that are past them, and others where the node is short of
-//! something. Main type: [`Evictor`], a singleton [`Work`]. Who has to go is decided by [`kubelet::eviction`].
-//! Spec: <https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/#local-ephemeral-storage>.
+//! The eviction manager. It evicts pods that exceed their ephemeral storage limits, and relieves node pressure.
+//!
+//! [`EvictionManager`] is a singleton [`Work`] that takes the measurements. The `eviction` module of `kubelet-core`
+//! selects the pods.
+//!
+//! See <https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/#local-ephemeral-storage>.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -30,42 +33,43 @@ use super::kept_logs;
 use super::volumes::mounts::blocking;
 use supervisor::{Error, Next, Rules, Work};
 
-/// How often pods are looked at; upstream's period.
+/// The monitoring interval, as upstream.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// A pod is measured at most for this part of the time: one with millions of files must not keep the disk busy.
+/// After a measurement, a pod is skipped for this multiple of its duration, so that one with millions of files cannot
+/// keep the disk busy.
 const REST: u32 = 100;
 
-/// Pods that are still to be measured after so long wait for the next run.
+/// Pods that have not been measured after this long wait for the next run.
 const RUN_MAX: Duration = Duration::from_secs(30);
 
-/// Within a pod's folder: measured by themselves, and made of other folders.
+/// Subdirectories of a pod's directory that are measured separately or are only mounts of others.
 const OTHERS: &[&str] = &["volumes", "volume-subpaths"];
 
-/// How the host treats [`Evictor`].
+/// Returns the supervision rules for [`EvictionManager`].
 pub fn rules() -> Rules<()> {
     Rules { name: "evictor", deadline: Duration::from_secs(120), resync: Some((PERIOD, vec![()])) }
 }
 
-/// See the file's head.
+/// Measures pods and triggers evictions.
 #[derive(Debug)]
 pub struct Evictor {
     kubelet: Arc<KubeletContext>,
-    /// When pods are to be measured again.
+    /// When each pod is next measured.
     due: Mutex<BTreeMap<Uid, Instant>>,
     images: Images,
 }
 
-/// Where the parts of a pod are.
+/// The directories that hold a pod's data.
 struct Places {
     pod: PathBuf,
     volumes: Vec<(String, PathBuf)>,
-    /// Name, what it wrote, its logs.
+    /// Each container's name, writable layer and log directory.
     containers: Vec<(String, Option<PathBuf>, PathBuf)>,
 }
 
 impl Evictor {
-    /// For the pods of this machine.
+    /// Creates the eviction manager for this node.
     pub fn new(kubelet: Arc<KubeletContext>) -> Self {
         Self { kubelet, due: Mutex::default(), images: Images::default() }
     }
@@ -87,8 +91,8 @@ impl Evictor {
                     measured.push((pod, usage));
                     layers_apart |= apart;
                 }
-                // It has its turn again later: it must not keep the others from theirs.
-                Err(error) => debug!(pod = pod.metadata.name, %error, "what it uses is not known"),
+                // The pod is retried later and must not block the others.
+                Err(error) => debug!(pod = pod.metadata.name, %error, "cannot measure the pod's disk usage"),
             }
             self.due.lock().insert(pod.metadata.uid.clone(), Instant::now() + started.elapsed() * REST);
         }
@@ -99,13 +103,13 @@ impl Evictor {
     }
 
     fn evict(&self, eviction: Eviction) {
-        info!(pod = eviction.uid, message = eviction.message, "a pod is evicted");
+        info!(pod = eviction.uid, message = eviction.message, "evicting pod");
         let uid = eviction.uid.clone();
         self.kubelet.evictions.lock().insert(uid.clone(), eviction);
         self.kubelet.wake(&uid);
     }
 
-    /// Makes room where the node is short of something: kept logs and images that nobody uses go first, then one pod at a time.
+    /// Relieves node pressure. Archived logs and unused images are removed first, then pods are evicted one at a time.
     async fn relieve(&self) -> Result<(), Error> {
         let facts = self.kubelet.machine().await;
         let Some(short) = facts.marks.shortages(&facts).into_iter().next() else {
@@ -124,14 +128,14 @@ impl Evictor {
         Ok(())
     }
 
-    /// What all pods that run use of what is short. One that cannot be told uses nothing.
+    /// Returns each running pod's usage of the starved resource. A pod that cannot be measured counts as zero.
     async fn loads(&self, short: &Shortage) -> Vec<Load> {
         let began = Instant::now();
         let mut loads = Vec::new();
         for pod in self.kubelet.running() {
             let (used, containers) = match short.signal {
                 Signal::Memory => self.memory_load(&pod).await,
-                // Who has most processes is not looked at: the least important goes.
+                // Process counts are not measured, so the pod with the lowest priority is evicted.
                 Signal::Pids => Default::default(),
                 _ if began.elapsed() > RUN_MAX => Default::default(),
                 _ => self.disk_load(&pod).await,
@@ -156,7 +160,7 @@ impl Evictor {
         (of(&group), containers.into_iter().map(|(name, id)| (name, of(&group.join(id.as_str())))).collect())
     }
 
-    /// Ids of the newest containers of a pod, by name.
+    /// Returns the IDs of a pod's latest containers, by name.
     fn newest(&self, uid: &str) -> BTreeMap<String, ContainerId> {
         let mut observed = Observed::default();
         self.kubelet.cache.of(uid, &mut observed);
@@ -164,7 +168,7 @@ impl Evictor {
         observed.containers.into_iter().map(|one| (one.name, one.id)).collect()
     }
 
-    /// Pods that run and have limits, with what is to be measured of them; those that have waited longest first.
+    /// Returns the running pods with limits that are due, with what to measure, longest overdue first.
     fn pods(&self) -> Vec<(Arc<Pod>, Measures)> {
         let all = self.kubelet.running();
         let runs = |uid: &Uid| all.iter().any(|pod| pod.metadata.uid == *uid);
@@ -204,7 +208,7 @@ impl Evictor {
     }
 }
 
-/// What a pod uses, and whether what its containers write is on another disk than its volumes.
+/// Returns a pod's disk usage, and whether its writable layers are on a different filesystem than its volumes.
 fn usage(places: &Places) -> io::Result<(Usage, bool)> {
     let (mut found, mut apart, mut budget) = (Usage::default(), false, Budget::whole());
     for (name, path) in &places.volumes {

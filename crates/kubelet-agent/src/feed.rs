@@ -1,4 +1,5 @@
-//! Wakes pods when something about them changes: the API's object, what runs, or nothing for a while. Main function: [`run`].
+//! Triggers pod syncs from API changes, runtime events and periodic resyncs. It corresponds to upstream's sync loop and
+//! PLEG.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,22 +19,23 @@ use super::network::told;
 use super::{Uid, devices, host_facts};
 use node_api::Key;
 
-/// Everything is listed and pods are woken so often although nothing was heard: repairs whatever was lost.
+/// The interval of the full relist and resync, which recovers from lost events.
 const RESYNC: Duration = Duration::from_secs(60);
 
-/// A pod that runs as it should takes part in one of so many of these.
+/// A settled pod is synced only once in this many resyncs.
 const SETTLED_ROUNDS: u32 = 5;
 
-/// News of the runtime that come this close together are one listing.
+/// Runtime events within this window are batched into one relist.
 const GATHER: Duration = Duration::from_millis(10);
 
-/// Pause before a runtime that does not answer is asked again.
+/// The retry delay while the runtime is not responding.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Pause between two writes of the pods last known; a crash in between costs what the cluster is asked for anyway.
+/// Minimum interval between writes of the pod checkpoint. A crash in between loses only what is fetched from the
+/// cluster anyway.
 const SAVE_PAUSE: Duration = Duration::from_secs(1);
 
-/// Feeds until dropped.
+/// Runs all sync triggers until dropped.
 pub async fn run(kubelet: Arc<KubeletContext>) {
     tokio::join!(
         follow_pods(&kubelet),
@@ -51,12 +53,12 @@ pub async fn run(kubelet: Arc<KubeletContext>) {
 
 async fn follow_pods(kubelet: &KubeletContext) {
     let mut changes = kubelet.pods.changes();
-    // Whose the names were: a pod that went is woken, and so is one that has its name now.
+    // Track each name's UID, so that both a deleted pod and its replacement are synced.
     let mut known: BTreeMap<Key, Uid> = BTreeMap::new();
     let synced = async {
         kubelet.pods.wait_synced().await;
         wake_all(kubelet);
-        // Containers wait for their variables.
+        // Containers need the Services for their environment variables.
         kubelet.references.services().wait_synced().await;
         wake_all(kubelet);
     };
@@ -75,7 +77,7 @@ async fn follow_pods(kubelet: &KubeletContext) {
     tokio::join!(synced, follow);
 }
 
-/// Pods tell how their devices are.
+/// Syncs pods with devices when device health changes, because their status reports it.
 async fn follow_devices(kubelet: &KubeletContext) {
     let mut changes = kubelet.devices.changes();
     while changes.changed().await.is_ok() {
@@ -84,7 +86,7 @@ async fn follow_devices(kubelet: &KubeletContext) {
     }
 }
 
-/// A pod may wait for an image that it is not to pull.
+/// Syncs all pods after an image import, because a pod may be waiting for an image that it must not pull.
 async fn follow_imports(kubelet: &KubeletContext) {
     loop {
         kubelet.pulled.next_import().await;
@@ -93,12 +95,13 @@ async fn follow_imports(kubelet: &KubeletContext) {
     }
 }
 
-/// Wakes every pod that is known anywhere.
+/// Queues a sync of every known pod.
 pub fn wake_all(kubelet: &KubeletContext) {
     known(kubelet).iter().for_each(|uid| kubelet.wake(uid));
 }
 
-/// Wakes those that may wait for something which wakes nobody: room for a resize, an image that another program brings.
+/// Queues a sync of pods that may be waiting for something without an event, such as capacity for a resize or an image
+/// loaded by another tool.
 fn wake_unsettled(kubelet: &KubeletContext) {
     let mut uids = known(kubelet);
     kubelet.pods.list().iter().filter(|pod| is_settled(pod)).for_each(|pod| _ = uids.remove(meta::uid(pod)));
@@ -127,13 +130,13 @@ fn known(kubelet: &KubeletContext) -> BTreeSet<Uid> {
 async fn follow_runtime(kubelet: &KubeletContext) {
     let mut was_down = true;
     loop {
-        // Subscribed first, so that no change falls between the listing and the first of the news.
+        // Subscribe before listing, so that no change is missed.
         let events = kubelet.runtime.events().await;
         let listed = list(kubelet, Scope::All).await.is_ok();
         match (events, listed) {
             (Ok(mut events), true) => {
                 if std::mem::take(&mut was_down) {
-                    info!("the container runtime answers");
+                    info!("the container runtime is responding");
                     wake_all(kubelet);
                 }
                 while let Some(first) = events.next().await {
@@ -149,7 +152,7 @@ async fn follow_runtime(kubelet: &KubeletContext) {
                         .err()
                         .map(|error| told(&error))
                         .or_else(|| kubelet.cache.silence().map(|silence| silence.why));
-                    warn!(error, "the container runtime does not answer");
+                    warn!(error, "the container runtime is not responding");
                 }
             }
         }
@@ -157,7 +160,7 @@ async fn follow_runtime(kubelet: &KubeletContext) {
     }
 }
 
-/// Takes the news that come with the first.
+/// Collects the events that closely follow `first`.
 async fn gather(events: &mut runtime::Events, first: ContainerEvent) -> Vec<ContainerId> {
     let (end, mut ids) = (Instant::now() + GATHER, vec![first.container]);
     while let Ok(Some(next)) = tokio::time::timeout_at(end, events.next()).await {
@@ -167,10 +170,10 @@ async fn gather(events: &mut runtime::Events, first: ContainerEvent) -> Vec<Cont
     ids
 }
 
-/// Lists, and wakes the pods that changed: the next listing will find no news of them.
+/// Relists and queues a sync of the pods that changed, because the next listing will not report them again.
 ///
 /// # Errors
-/// Where the runtime does not answer.
+/// Fails if the runtime does not respond.
 pub async fn list(kubelet: &KubeletContext, scope: Scope<'_>) -> Result<(), RuntimeError> {
     kubelet.cache.refresh(scope).await?.iter().for_each(|uid| kubelet.wake(uid));
     Ok(())
@@ -183,7 +186,7 @@ async fn follow_network(kubelet: &KubeletContext) {
     }
 }
 
-/// While the runtime does not answer nothing is planned, whoever asked it in vain.
+/// Syncs all pods when the runtime recovers, because nothing is planned during an outage.
 async fn follow_listing(kubelet: &KubeletContext) {
     let mut told = kubelet.cache.told();
     while told.changed().await.is_ok() {
@@ -193,7 +196,7 @@ async fn follow_listing(kubelet: &KubeletContext) {
     }
 }
 
-/// Keeps what the pods of a class are due together of a busy machine.
+/// Keeps the CPU shares of the QoS cgroups up to date.
 async fn follow_classes(kubelet: &KubeletContext) {
     let mut changes = kubelet.pods.changes();
     kubelet.pods.wait_synced().await;
@@ -203,7 +206,7 @@ async fn follow_classes(kubelet: &KubeletContext) {
         let shares = resources::of_classes(&facts.cgroup_root, host_facts::cpu_milli(), pods.iter().map(|pod| &**pod));
         for (group, bounds) in shares {
             if let Err(error) = kubelet.runtime.bound(&group, &bounds).await {
-                debug!(group = %group.display(), error = told(&error), "the pods of a class have no share");
+                debug!(group = %group.display(), error = told(&error), "cannot set the CPU shares of a QoS cgroup");
             }
         }
         changes.next().await;
@@ -216,7 +219,7 @@ async fn resync(kubelet: &KubeletContext) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for round in (0..SETTLED_ROUNDS).cycle() {
         ticks.tick().await;
-        // The cache tells of a runtime that is silent.
+        // The cache reports runtime outages itself.
         let _ = list(kubelet, Scope::All).await;
         if round == 0 {
             wake_all(kubelet)
@@ -241,7 +244,7 @@ async fn save(kubelet: &Arc<KubeletContext>) {
         };
         let written = super::volumes::mounts::blocking(write).await;
         if let Err(error) = written {
-            warn!(error, "this node's pods not written down; after a reboot without a quorum they are not run");
+            warn!(error, "cannot checkpoint this node's pods; they will not start after a reboot without quorum");
         }
         tokio::select! {
             _ = changes.next() => {}
@@ -258,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_ready_pod_that_waits_for_nothing_is_settled() {
+    fn only_ready_pods_with_nothing_pending_are_settled() {
         let pod = |holding: &[&str]| {
             let conditions: Value = holding.iter().map(|sort| json!({ "type": sort, "status": "True" })).collect();
             json!({ "status": { "conditions": conditions } })

@@ -1,5 +1,6 @@
-//! Pods that files of the node describe, and their mirrors at the API. Main function: [`follow`].
-//! Spec: <https://kubernetes.io/docs/tasks/configure-pod-container/static-pod/>.
+//! Reads static pod manifests and maintains their mirror pods.
+//!
+//! See <https://kubernetes.io/docs/tasks/configure-pod-container/static-pod/>.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,20 +20,20 @@ use super::context::KubeletContext;
 use super::pods::Own;
 use super::volumes::mounts::blocking;
 
-/// How often the folder is looked at.
+/// The interval at which the manifest directory is scanned.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// Mirrors are looked at although nothing was heard.
+/// The resync interval of mirror pods.
 const RESYNC: Duration = Duration::from_secs(60);
 
-/// A mirror comes back this long after it was deleted. `kubectl delete` lists, then watches: it would miss a shorter absence,
-/// and wait for the new one to go.
+/// The delay before a deleted mirror pod is recreated. `kubectl delete` lists and then watches, so it would miss a
+/// shorter gap and wait for the new pod to be deleted.
 const ABSENCE: Duration = Duration::from_secs(1);
 
-/// Largest file read, in bytes: what the API takes.
+/// Maximum manifest size in bytes, the same as the API's limit.
 const BYTES_MAX: u64 = 3 << 20;
 
-/// Runs what is in the folder, and shows it at the API, until dropped.
+/// Runs the static pods in `dir` and maintains their mirror pods, until dropped.
 pub async fn follow(kubelet: Arc<KubeletContext>, folder: PathBuf) {
     tokio::join!(look(&kubelet, &folder), mirrors(&kubelet));
 }
@@ -44,19 +45,19 @@ async fn look(kubelet: &KubeletContext, folder: &Path) {
         match blocking(move || pods(&read, &name)).await {
             Ok((own, wrong)) => {
                 for (path, why) in wrong.iter().filter(|(path, why)| told.get(*path) != Some(*why)) {
-                    warn!(path = %path.display(), why, "a file describes no pod");
+                    warn!(path = %path.display(), why, "invalid static pod manifest");
                 }
                 told = wrong;
                 kubelet.pods.set_own(own);
             }
-            // What ran goes on.
-            Err(error) => warn!(folder = %folder.display(), error, "pods of files are not read"),
+            // The current static pods keep running.
+            Err(error) => warn!(folder = %folder.display(), error, "cannot read the static pod directory"),
         }
         tokio::time::sleep(PERIOD).await;
     }
 }
 
-/// The pods of a folder, and why other files have none. A folder that is not there has none.
+/// Returns the pods in a directory, and the error for each invalid file. A missing directory has no pods.
 fn pods(folder: &Path, node: &str) -> io::Result<(Own, BTreeMap<PathBuf, String>)> {
     let (mut own, mut wrong) = (Own::new(), BTreeMap::new());
     let entries = match fs::read_dir(folder) {
@@ -64,7 +65,7 @@ fn pods(folder: &Path, node: &str) -> io::Result<(Own, BTreeMap<PathBuf, String>
         entries => entries?,
     };
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
-    // Editors keep their own files under names that begin with a dot.
+    // Skip hidden files, such as an editor's temporary files.
     paths.retain(|path| {
         path.is_file() && !path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
     });
@@ -74,7 +75,7 @@ fn pods(folder: &Path, node: &str) -> io::Result<(Own, BTreeMap<PathBuf, String>
             Ok(pod) => {
                 let key = (meta::namespace(&pod).to_owned(), meta::name(&pod).to_owned());
                 if own.insert(key, Arc::new(pod)).is_some() {
-                    wrong.insert(path, "another file has a pod of this name".to_owned());
+                    wrong.insert(path, "another manifest defines a pod with this name".to_owned());
                 }
             }
             Err(why) => _ = wrong.insert(path, why),
@@ -85,7 +86,7 @@ fn pods(folder: &Path, node: &str) -> io::Result<(Own, BTreeMap<PathBuf, String>
 
 fn pod(path: &Path, node: &str) -> Result<Value, String> {
     if fs::metadata(path).map_err(|error| error.to_string())?.len() > BYTES_MAX {
-        return Err(format!("it has more than {BYTES_MAX} bytes"));
+        return Err(format!("the manifest is larger than {BYTES_MAX} bytes"));
     }
     let text = fs::read_to_string(path).map_err(|error| error.to_string())?;
     static_pod(&text, node).map_err(|error| error.to_string())
@@ -96,14 +97,15 @@ async fn mirrors(kubelet: &KubeletContext) {
     kubelet.pods.wait_synced().await;
     loop {
         if let Err(error) = keep(kubelet).await {
-            warn!(error, "a pod of a file is not shown at the API");
+            warn!(error, "cannot sync mirror pods");
         }
-        // Either way it is time.
+        // Sync after a change or after the timeout.
         let _ = timeout(RESYNC, changes.next()).await;
     }
 }
 
-/// Has the API show each file's pod, and no other. Whoever deletes a mirror gets a new one: the pod goes with its file.
+/// Creates missing mirror pods and deletes stale ones. A deleted mirror pod is recreated, because only removing the
+/// manifest removes a static pod.
 async fn keep(kubelet: &KubeletContext) -> Result<(), String> {
     let own = kubelet.pods.own();
     let Some(node) = kubelet.node.borrow().clone() else { return Ok(()) };
@@ -126,8 +128,8 @@ async fn keep(kubelet: &KubeletContext) -> Result<(), String> {
     for ((namespace, name), pod) in own.iter() {
         if kubelet.pods.bound().get(namespace, name).is_none() {
             match kubelet.api.create(&POD, namespace, &mirror(pod, meta::uid(&node))).await {
-                Ok(_) => info!(namespace, name, "a pod of a file is shown at the API"),
-                // The one before it is about to go, or the news of this one to come.
+                Ok(_) => info!(namespace, name, "created a mirror pod"),
+                // The old mirror pod is still being deleted, or the informer has not seen this one yet.
                 Err(error) if error.code() == 409 => {}
                 Err(error) => return Err(format!("{namespace}/{name}: {error}")),
             }
@@ -141,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_as_people_save_them_make_pods() {
+    fn reads_typical_manifest_files() {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).unwrap();
         let pod = "apiVersion: v1\r\nkind: Pod\r\nmetadata:\r\n  name: web\r\nspec:\r\n  containers: [{name: c, image: i}]\r\n";

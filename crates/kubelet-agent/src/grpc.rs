@@ -1,8 +1,10 @@
-//! gRPC served at Unix sockets of the kubelet's. Main functions: [`listen`], [`serve`], [`answer`].
-//! Spec: RFC 9113, RFC 7541 and <https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>.
+//! A gRPC server for the kubelet's Unix sockets.
 //!
-//! gRPC's own clients name the socket's path as `:authority`, which our HTTP library takes for no host and refuses. So what they say
-//! passes through `renamed`, which writes each block of headers anew with a name that is one; all else stays as it is.
+//! Standard gRPC clients send the socket path as `:authority`, which the HTTP library rejects as an invalid host. So
+//! client input passes through `rewrite_authority`, which re-encodes each header block with a valid authority and
+//! leaves everything else unchanged.
+//!
+//! See RFC 9113, RFC 7541 and <https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>.
 
 use std::convert::Infallible;
 use std::fs;
@@ -28,23 +30,23 @@ use tracing::debug;
 
 pub mod client;
 
-/// Clients of a socket at once; the next wait.
+/// Maximum concurrent connections per socket. Further clients wait.
 const CONNECTIONS_MAX: usize = 64;
 
-/// Calls at once over one connection.
+/// Maximum concurrent calls per connection.
 const CALLS_MAX: u32 = 16;
 
-/// Pause after a connection that was not accepted, for want of file descriptors say.
+/// The delay after a failed accept, for example when file descriptors run out.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// What a client says first (RFC 9113, 3.4), and how long the head of a frame is (4.1).
+/// The lengths of the client preface (RFC 9113, 3.4) and of a frame header (4.1).
 const PREFACE: usize = 24;
 const HEAD: usize = 9;
 
-/// Largest frame that nobody agreed otherwise about, and so the largest block of headers that we write.
+/// The default maximum frame size, which also limits the header blocks written here.
 const FRAME_MAX: usize = 16 << 10;
 
-/// Types of frames and their flags (6.2, 6.10).
+/// Frame types and flags (6.2, 6.10).
 const HEADERS: u8 = 1;
 const CONTINUATION: u8 = 9;
 const END_STREAM: u8 = 0x1;
@@ -52,24 +54,24 @@ const END_HEADERS: u8 = 0x4;
 const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 
-/// Listens at a socket, in place of a process that is gone.
+/// Binds a Unix socket, replacing a stale one.
 ///
 /// # Errors
-/// What the system says; `AddrInUse` where another process answers there.
+/// Returns the OS error, or `AddrInUse` if another process is listening there.
 pub async fn listen(socket: &Path) -> io::Result<UnixListener> {
     if let Some(folder) = socket.parent() {
         fs::create_dir_all(folder)?;
     }
     if fs::symlink_metadata(socket).is_ok_and(|found| found.file_type().is_socket()) {
         if UnixStream::connect(socket).await.is_ok() {
-            return Err(io::Error::new(io::ErrorKind::AddrInUse, "another kubelet runs on this machine"));
+            return Err(io::Error::new(io::ErrorKind::AddrInUse, "another kubelet is running on this machine"));
         }
         fs::remove_file(socket)?;
     }
     UnixListener::bind(socket)
 }
 
-/// Answers calls until dropped. `call` finds the method by the request's path, and mostly has [`answer`] do the rest.
+/// Serves calls until dropped. `call` dispatches on the request path, usually to [`unary`].
 pub async fn serve<C, F>(listener: UnixListener, call: C)
 where
     C: Fn(hyper::Request<Incoming>) -> F + Clone + Send + Sync + 'static,
@@ -81,7 +83,7 @@ where
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
                 Ok((stream, _)) => _ = connections.spawn(connection(stream, call.clone())),
                 Err(error) => {
-                    debug!(%error, "a gRPC client was not accepted");
+                    debug!(%error, "cannot accept a gRPC connection");
                     tokio::time::sleep(PAUSE).await;
                 }
             },
@@ -106,11 +108,11 @@ where
     let served = http.max_concurrent_streams(CALLS_MAX).serve_connection(io, service);
     let (served, renamed) = tokio::join!(served, renamed(said, passed));
     if let Err(error) = renamed.and(served.map_err(io::Error::other)) {
-        debug!(%error, "a gRPC client hung up");
+        debug!(%error, "a gRPC connection ended with an error");
     }
 }
 
-/// Answers a call of a method that is asked once and answers once.
+/// Handles a call to a unary method.
 pub async fn answer<Q, A, F>(request: hyper::Request<Incoming>, method: impl FnOnce(Q) -> F) -> hyper::Response<Body>
 where
     Q: Message + Default + Send + 'static,
@@ -121,7 +123,7 @@ where
     let once = tower::service_fn(move |asked: Request<Q>| {
         let answered = method.take().map(|method| method(asked.into_inner()));
         async move {
-            let answered = answered.ok_or_else(|| Status::internal("it was asked twice"))?;
+            let answered = answered.ok_or_else(|| Status::internal("the unary handler was called twice"))?;
             answered.await.map(Response::new)
         }
     });
@@ -129,16 +131,16 @@ where
     tonic::server::Grpc::new(codec).unary(once, request).await
 }
 
-/// What is told of a method that there is not.
+/// Returns the response for an unknown method.
 #[must_use]
 pub fn unknown(request: &hyper::Request<Incoming>) -> hyper::Response<Body> {
     Status::unimplemented(format!("unknown method {}", request.uri().path())).into_http()
 }
 
-/// Passes on what a client says, until it leaves.
+/// Forwards a client's frames until it disconnects, replacing `:authority` in each header block.
 ///
 /// # Errors
-/// Where it speaks something else than HTTP/2, or breaks off.
+/// Fails if the input is not HTTP/2 or is truncated.
 async fn renamed(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
     let mut preface = [0; PREFACE];
     from.read_exact(&mut preface).await?;
@@ -153,25 +155,25 @@ async fn renamed(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unp
         let mut ended = flags & END_HEADERS != 0;
         while !ended {
             let (CONTINUATION, more, of, part) = frame(&mut from).await?.ok_or(io::ErrorKind::UnexpectedEof)? else {
-                return Err(invalid("headers that break off"));
+                return Err(invalid("incomplete header block"));
             };
             if of != stream || block.len() + part.len() > FRAME_MAX {
-                return Err(invalid("headers that are too long, or of two calls at once"));
+                return Err(invalid("header block too large or interleaved with another stream"));
             }
             block.extend(part);
             ended = more & END_HEADERS != 0;
         }
-        let headers = decoder.decode(&block).map_err(|error| invalid(&format!("headers that are none: {error:?}")))?;
+        let headers = decoder.decode(&block).map_err(|error| invalid(&format!("malformed header block: {error:?}")))?;
         let block = encoded(&headers);
         if block.len() > FRAME_MAX {
-            return Err(invalid("headers that are too long"));
+            return Err(invalid("header block too large"));
         }
         to.write_all(&framed(HEADERS, flags & END_STREAM | END_HEADERS, stream, &block)).await?;
     }
     to.shutdown().await
 }
 
-/// The next frame: type, flags, stream, payload. None once the client has left.
+/// Reads the next frame as (type, flags, stream, payload). Returns `None` at end of input.
 async fn frame(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<(u8, u8, u32, Vec<u8>)>> {
     let mut head = [0; HEAD];
     match from.read_exact(&mut head).await {
@@ -181,7 +183,7 @@ async fn frame(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<(u8, u8
     let [a, b, c, kind, flags, stream @ ..] = head;
     let length = u32::from_be_bytes([0, a, b, c]) as usize;
     if length > FRAME_MAX {
-        return Err(invalid("a frame that is too long"));
+        return Err(invalid("frame too large"));
     }
     let mut payload = vec![0; length];
     from.read_exact(&mut payload).await?;
@@ -196,7 +198,7 @@ fn framed(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// The headers in a frame: between what says how urgent they are and what only fills it (RFC 9113, 6.2).
+/// Returns a HEADERS frame's block fragment, without priority fields and padding (RFC 9113, 6.2).
 fn fragment(flags: u8, payload: &[u8]) -> io::Result<&[u8]> {
     let split = || {
         let (padding, rest) = match flags & PADDED {
@@ -206,10 +208,10 @@ fn fragment(flags: u8, payload: &[u8]) -> io::Result<&[u8]> {
         let urgency = if flags & PRIORITY == 0 { 0 } else { 5 };
         rest.get(urgency..rest.len().checked_sub(padding)?)
     };
-    split().ok_or_else(|| invalid("more padding than frame"))
+    split().ok_or_else(|| invalid("padding exceeds the frame length"))
 }
 
-/// Headers in full, none of which the other side is to remember (RFC 7541, 6.2.2).
+/// Encodes headers as literals without indexing (RFC 7541, 6.2.2).
 fn encoded(headers: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
     let mut block = Vec::new();
     for (name, value) in headers {
@@ -220,7 +222,7 @@ fn encoded(headers: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
     block
 }
 
-/// A text in a header: its length in seven bits, and more where these are not enough (5.1, 5.2).
+/// Encodes a string literal with a 7-bit-prefix length (5.1, 5.2).
 fn text(block: &mut Vec<u8>, text: &[u8]) {
     match text.len().checked_sub(0x7f) {
         None => block.push(text.len() as u8),
@@ -256,14 +258,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_path_is_no_host_and_all_else_stays() {
+    async fn rewrites_only_the_authority_header() {
         let mut encoder = Encoder::new();
         let mut block = |path: &[u8]| {
             let long = vec![b'x'; 300];
             let headers: [(&[u8], &[u8]); 3] = [(b":path", path), (b":authority", b"/run/a b.sock"), (b"long", &long)];
             encoder.encode(headers)
         };
-        // The second is told by what the first taught.
+        // The second block refers to the dynamic table entries from the first.
         let (first, second) = (block(b"/v1.A/One"), block(b"/v1.A/Two"));
         let (start, rest) = first.split_at(7);
         let padded = [&[2, 0, 0, 0, 0, 9][..], &second, &[0, 0]].concat();
@@ -276,7 +278,7 @@ mod tests {
             &framed(HEADERS, END_HEADERS | END_STREAM | PADDED | PRIORITY, 3, &padded),
         ];
         let (told, heard) = passed(&said.concat()).await;
-        told.expect("it left in order");
+        told.expect("the client disconnected cleanly");
         let mut decoder = Decoder::new();
         let mut frames = &heard[PREFACE..];
         let mut seen = Vec::new();
@@ -295,7 +297,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nonsense_ends_the_connection_at_most() {
+    async fn malformed_input_only_closes_the_connection() {
         let mut random = StdRng::seed_from_u64(7);
         for _ in 0..2000 {
             let mut said = SAID.to_vec();

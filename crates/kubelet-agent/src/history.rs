@@ -1,4 +1,5 @@
-//! What is remembered of a pod, on disk: `<dataDir>/pods/<uid>/history.json`, written beside and renamed.
+//! Checkpoints a pod's history in `<dataDir>/pods/<uid>/history.json`. Writes go to a temporary file that is then
+//! renamed.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -8,42 +9,43 @@ use std::path::Path;
 use kubelet::History;
 use tracing::warn;
 
-/// Name of the file in a pod's folder.
+/// The file name inside a pod's directory.
 pub const NAME: &str = "history.json";
 
-/// Largest file read, in bytes: a history holds a pod's status twice at most.
+/// Maximum file size in bytes. A history holds at most two copies of a pod's status.
 const FILE_LIMIT: u64 = 4 << 20;
 
-/// Reads it; the default where there is none. One that is damaged is told of and begins anew: what runs is listed by the runtime.
+/// Loads a pod's history, or the default if there is none. A corrupt file is logged and ignored, because the runtime
+/// still lists what is running.
 pub fn load(pod_dir: &Path) -> History {
     let path = pod_dir.join(NAME);
     let mut bytes = Vec::new();
     match File::open(&path).and_then(|file| file.take(FILE_LIMIT).read_to_end(&mut bytes)) {
         Ok(_) => serde_json::from_slice(&bytes).unwrap_or_else(|error| {
-            warn!(path = %path.display(), %error, "a pod's history is damaged and begins anew");
+            warn!(path = %path.display(), %error, "the pod checkpoint is corrupt; starting with an empty one");
             History::default()
         }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => History::default(),
         Err(error) => {
-            warn!(path = %path.display(), %error, "a pod's history cannot be read and begins anew");
+            warn!(path = %path.display(), %error, "cannot read the pod checkpoint; starting with an empty one");
             History::default()
         }
     }
 }
 
-/// Writes it. Not synced: after a loss of power the containers it tells of are gone as well.
+/// Saves a pod's history. It is not synced to disk, because a power loss also stops the containers that it describes.
 ///
 /// # Errors
-/// What the disk says.
+/// Returns the I/O error.
 pub fn save(pod_dir: &Path, history: &History) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o755).create(pod_dir)?;
     write(&pod_dir.join(NAME), &serde_json::to_vec(history).map_err(io::Error::other)?)
 }
 
-/// Writes a small file beside and renames it.
+/// Replaces a small file atomically through a temporary file.
 ///
 /// # Errors
-/// What the disk says.
+/// Returns the I/O error.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let beside = path.with_extension("new");
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&beside)?;
@@ -52,10 +54,10 @@ pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     fs::rename(&beside, path)
 }
 
-/// Removes a pod's folder, whose volumes are gone.
+/// Removes a pod's directory. Its volumes must already be torn down.
 ///
 /// # Errors
-/// What the disk says.
+/// Returns the I/O error.
 pub fn remove(pod_dir: &Path) -> io::Result<()> {
     match fs::remove_dir_all(pod_dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -68,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_history_comes_back_and_a_damaged_one_begins_anew() {
+    fn history_round_trips_and_corrupt_file_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
         let pod = dir.path().join("uid");
         assert_eq!(load(&pod), History::default());

@@ -1,5 +1,4 @@
-//! What this machine says of itself: memory, CPUs, disk, kernel, names. Read from `/proc`, `/sys` and `/etc`.
-//! Main functions: [`facts`] for a plan, [`app_armor`], [`node_info`] for `status.nodeInfo`.
+//! Reads the host's memory, CPU, disk, kernel and identity information from `/proc`, `/sys` and `/etc`.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -11,21 +10,21 @@ use kubelet::node::{Disk, Facts, Silence};
 use nix::sys::statvfs::statvfs;
 use serde_json::{Value, json};
 
-/// Most pods of a node; upstream's default.
+/// Maximum pods per node. Upstream's default.
 pub const PODS_MAX: i64 = 110;
 
-/// A small text of the system, trimmed; empty where there is none.
+/// Reads and trims a small system file. Returns an empty string on error.
 fn text(path: &str) -> String {
     fs::read_to_string(path).unwrap_or_default().trim().to_owned()
 }
 
-/// CPUs of this machine, in thousandths.
+/// Returns the host's CPU capacity in millicores.
 pub fn cpu_milli() -> i64 {
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
     i64::try_from(cpus).unwrap_or(1) * 1000
 }
 
-/// What the machine has, now. `disk` is the folder that pods write to.
+/// Returns the host's current resources. `disk` is the directory that pods write to.
 pub fn facts(disk: &Path, runtime_silence: Option<Silence>, network_error: Option<String>) -> Facts {
     let memory = text("/proc/meminfo");
     let mut facts = Facts { cpu_milli: cpu_milli(), ..Facts::default() };
@@ -40,7 +39,7 @@ pub fn facts(disk: &Path, runtime_silence: Option<Silence>, network_error: Optio
     facts
 }
 
-/// What all of this machine has used. Its own control group does not count memory in version 2.
+/// Returns the usage of the whole host. It reads `/proc`, because the root cgroup does not account memory in cgroup v2.
 pub fn usage() -> Usage {
     let memory = text("/proc/meminfo");
     let of = |row| meminfo(&memory, row);
@@ -54,7 +53,7 @@ pub fn usage() -> Usage {
     }
 }
 
-/// CPU time but for that of rest and of waiting for disks, from `/proc/stat`: its first row counts in hundredths of a second.
+/// Returns the CPU time excluding idle and iowait. The first line of `/proc/stat` counts in hundredths of a second.
 fn cpu_nanos(stat: &str) -> u64 {
     const USED: [usize; 6] = [0, 1, 2, 5, 6, 7];
     let counts: Vec<u64> = stat
@@ -66,19 +65,19 @@ fn cpu_nanos(stat: &str) -> u64 {
     USED.iter().filter_map(|index| counts.get(*index)).sum::<u64>().saturating_mul(10_000_000)
 }
 
-/// When this machine started.
+/// Returns the host's boot time.
 pub fn started_at() -> Timestamp {
     let stat = text("/proc/stat");
     let second = stat.lines().find_map(|line| line.strip_prefix("btime ")?.trim().parse().ok());
     second.and_then(|second| Timestamp::from_second(second).ok()).unwrap_or_default()
 }
 
-/// Network devices of a process's namespace but for the loopback; `self` for our own.
+/// Returns the interfaces in a process's network namespace, except loopback. `process` is a PID or `self`.
 pub fn devices(process: &str) -> Vec<Device> {
     text(&format!("/proc/{process}/net/dev")).lines().filter_map(device).collect()
 }
 
-/// A row of `/proc/net/dev`: eight counts of what came in, eight of what went out.
+/// Parses a line of `/proc/net/dev`: eight receive counters, then eight transmit counters.
 fn device(line: &str) -> Option<Device> {
     let (name, counts) = line.split_once(':')?;
     let counts: Vec<u64> = counts.split_whitespace().filter_map(|count| count.parse().ok()).collect();
@@ -90,42 +89,42 @@ fn device(line: &str) -> Option<Device> {
     (name != "lo").then_some(Device { name: name.to_owned(), received: traffic(0)?, sent: traffic(8)? })
 }
 
-/// The disk that a folder is on, or will be when it is made.
+/// Returns the filesystem of a directory, or of its nearest existing ancestor.
 pub fn disk(folder: &Path) -> Option<Disk> {
     let disk = folder.ancestors().find_map(|existing| statvfs(existing).ok())?;
     let bytes = |blocks: u64| i64::try_from(blocks.saturating_mul(disk.fragment_size())).unwrap_or(i64::MAX);
-    // Blocks that the system keeps from us are no room of ours.
+    // Reserved blocks do not count toward the capacity.
     let kept = disk.blocks_free().saturating_sub(disk.blocks_available());
     Some(Disk {
         bytes: bytes(disk.blocks().saturating_sub(kept)),
         bytes_free: bytes(disk.blocks_available()),
-        // A file system without inodes of its own says zero.
+        // A filesystem without a fixed number of inodes reports zero.
         inodes: (disk.files() > 0).then(|| (disk.files_free(), disk.files())),
     })
 }
 
-/// The disk that a folder is on, where that is another than the one of `own`.
+/// Returns the filesystem of `dir` if it differs from that of `own`.
 pub fn other_disk(folder: &Path, own: &Path) -> Option<Disk> {
     let device = |path: &Path| path.ancestors().find_map(|existing| Some(fs::metadata(existing).ok()?.dev()));
     (device(folder)? != device(own)?).then(|| disk(folder)).flatten()
 }
 
-/// AppArmor profiles that the kernel has, by name; `None` where it has no AppArmor.
+/// Returns the names of the loaded AppArmor profiles, or `None` if AppArmor is disabled.
 pub fn app_armor() -> Option<Vec<String>> {
     let is_on = text("/sys/module/apparmor/parameters/enabled").starts_with('Y');
     let loaded = is_on.then(|| text("/sys/kernel/security/apparmor/profiles"))?;
-    // Each line is a name and, in parentheses, a mode.
+    // Each line has a name and a mode in parentheses.
     Some(loaded.lines().filter_map(|line| Some(line.rsplit_once(" (")?.0.to_owned())).collect())
 }
 
-/// Bytes of a row of `/proc/meminfo`, which counts in KiB.
+/// Returns a field of `/proc/meminfo`, converted from KiB to bytes.
 fn meminfo(text: &str, row: &str) -> i64 {
     let line = text.lines().find_map(|line| line.strip_prefix(row)?.strip_prefix(':'));
     let number = line.and_then(|line| line.trim().split(' ').next()?.parse::<i64>().ok());
     number.unwrap_or(0).saturating_mul(1024)
 }
 
-/// Bytes of a page and how many there are, of each size: folders are called `hugepages-2048kB`.
+/// Returns (page size in bytes, count) for each huge page size. The directories have names like `hugepages-2048kB`.
 fn huge_pages(folder: &Path) -> Vec<(i64, i64)> {
     let read = |entry: fs::DirEntry| {
         let name = entry.file_name().into_string().ok()?;
@@ -138,13 +137,13 @@ fn huge_pages(folder: &Path) -> Vec<(i64, i64)> {
     all
 }
 
-/// Processes in use and all: the fourth field of `/proc/loadavg` is `running/all`.
+/// Returns PIDs as (used, limit). The fourth field of `/proc/loadavg` is `running/total`.
 fn pids(loadavg: &str, max: &str) -> Option<(u64, u64)> {
     let used = loadavg.split(' ').nth(3)?.split('/').nth(1)?.parse().ok()?;
     Some((used, max.parse().ok()?))
 }
 
-/// The architecture as Go names it.
+/// Returns Go's name for the architecture.
 pub fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -155,7 +154,7 @@ pub fn architecture() -> &'static str {
     }
 }
 
-/// `status.nodeInfo`.
+/// Returns `status.nodeInfo`.
 pub fn node_info(runtime: &str) -> Value {
     let release = text("/etc/os-release");
     let pretty = release.lines().find_map(|line| line.strip_prefix("PRETTY_NAME=")).unwrap_or("Linux");
@@ -170,7 +169,7 @@ pub fn node_info(runtime: &str) -> Value {
         "osImage": pretty.trim_matches('"'),
         "containerRuntimeVersion": runtime,
         "kubeletVersion": api_common::version::GIT_VERSION,
-        // Deprecated, and still shown by clients.
+        // Deprecated, but clients still show it.
         "kubeProxyVersion": api_common::version::GIT_VERSION,
         "operatingSystem": "linux",
         "architecture": architecture(),
@@ -186,13 +185,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_known_by_its_machines_id() {
+    fn node_info_uses_machine_id() {
         let id = fs::read_to_string("/etc/machine-id").unwrap_or_default();
         assert_eq!(node_info("")["machineID"], id.trim());
     }
 
     #[test]
-    fn files_of_the_system_are_read() {
+    fn parses_system_files() {
         let memory = "MemTotal:       24689764 kB\nMemAvailable:    1024 kB\n";
         assert_eq!((meminfo(memory, "MemTotal"), meminfo(memory, "MemAvailable")), (24_689_764 * 1024, 1 << 20));
         assert_eq!(meminfo(memory, "Mem"), 0);
@@ -206,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_has_memory_cpus_and_a_kernel() {
+    fn host_has_memory_cpus_and_kernel() {
         let facts = facts(Path::new("/not/yet/made"), None, None);
         assert!(facts.memory_bytes > 0 && facts.cpu_milli >= 1000 && facts.disk_bytes > 0);
         assert_ne!(node_info("containerd://1")["kernelVersion"], "");

@@ -1,6 +1,7 @@
-//! Removes images that no container of this node has, where the disk is full. Main type: [`Images`].
-//! Spec: <https://kubernetes.io/docs/concepts/architecture/garbage-collection/#container-image-lifecycle>. What an operator imported
-//! stays: no registry gives it back.
+//! Image garbage collection: removes unused images when the disk is too full. Imported images are kept, because no
+//! registry can provide them again.
+//!
+//! See <https://kubernetes.io/docs/concepts/architecture/garbage-collection/#container-image-lifecycle>.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -16,10 +17,10 @@ use tracing::{info, warn};
 use super::context::KubeletContext;
 use supervisor::Error;
 
-/// Where too little was found, it is looked again after so long; upstream's period.
+/// The retry delay after too little space was freed. Upstream's period.
 const REST: Duration = Duration::from_secs(300);
 
-/// When images were used, as far as this process knows.
+/// Tracks when each image was last used since this process started.
 #[derive(Debug, Default)]
 pub struct Images {
     known: Mutex<BTreeMap<String, Used>>,
@@ -33,10 +34,11 @@ struct Used {
 }
 
 impl Images {
-    /// Makes room on a disk that is fuller than it may be; `urgent`: on any, and as much as can be. Returns how many bytes.
+    /// Frees space if the disk is above the high threshold. With `urgent`, removes all eligible images regardless.
+    /// Returns the bytes freed.
     ///
     /// # Errors
-    /// What the runtime says.
+    /// Returns the runtime's error.
     pub async fn collect(&self, kubelet: &KubeletContext, facts: &Facts, urgent: bool) -> Result<i64, Error> {
         let marks = kubelet.facts().config.images;
         let wanted = if urgent { i64::MAX } else { excess(facts, marks) };
@@ -50,7 +52,7 @@ impl Images {
                 break;
             }
             kubelet.runtime.remove_image(&image.reference).await?;
-            info!(image = image.reference, size = image.size, "an image that nobody uses is removed: the disk is full");
+            info!(image = image.reference, size = image.size, "removed an unused image to free disk space");
             freed = freed.saturating_add(i64::try_from(image.size).unwrap_or(i64::MAX));
         }
         if freed > 0 {
@@ -63,7 +65,7 @@ impl Images {
         Ok(freed)
     }
 
-    /// Those that could go, the one first that was not used for longest.
+    /// Returns the images that can be removed, least recently used first.
     async fn unused(&self, kubelet: &KubeletContext, age: Duration) -> Result<Vec<Image>, Error> {
         let (all, in_use, now) = (kubelet.runtime.images().await?, kubelet.cache.images_in_use(), Instant::now());
         let mut known = self.known.lock();
@@ -84,7 +86,7 @@ impl Images {
     }
 }
 
-/// Bytes that are to be freed of the disk that images are on.
+/// Returns how many bytes must be freed on the image filesystem.
 fn excess(facts: &Facts, marks: ImageMarks) -> i64 {
     let (all, free) =
         facts.image_disk.map_or((facts.disk_bytes, facts.disk_bytes_free), |disk| (disk.bytes, disk.bytes_free));
@@ -96,7 +98,7 @@ fn tell(kubelet: &KubeletContext, wanted: i64, freed: i64) {
     let message = format!(
         "Failed to garbage collect required amount of images. Attempted to free {wanted} bytes, but only found {freed} bytes eligible to free."
     );
-    warn!(wanted, freed, "the disk is full, and too few images are unused");
+    warn!(wanted, freed, "image garbage collection could not free enough disk space");
     kubelet.recorder.node(&kubelet.name, "Warning", "FreeDiskSpaceFailed", &message);
 }
 
@@ -107,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_is_emptied_from_one_mark_to_the_other() {
+    fn frees_space_from_high_to_low_threshold() {
         let check = |free: i64, expect: i64| {
             let own = Facts { disk_bytes: 1000, disk_bytes_free: free, ..Facts::default() };
             let apart =

@@ -1,5 +1,5 @@
-//! Keeps what containers wrote past their end: puts it away, and remembers which labels found it. Main functions: [`follow_labels`],
-//! [`put_away`]. Where and how is [`logs`]' matter; for how long and how much, [`kubelet::config::Config::logs`] says.
+//! Archives the logs of removed containers, and records pod labels so that the logs can be queried by them.
+//! `monitoring-logs` defines the storage format. The kubelet configuration sets the retention.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use super::collected;
 use super::context::KubeletContext;
 use super::volumes::mounts::blocking;
 
-/// Writes down the labels of each pod of this node as they change.
+/// Records the labels of this node's pods whenever they change.
 pub async fn follow_labels(kubelet: &Arc<KubeletContext>) {
     let mut changes = kubelet.pods.changes();
     loop {
@@ -26,7 +26,7 @@ pub async fn follow_labels(kubelet: &Arc<KubeletContext>) {
         let written =
             blocking(move || noted.iter().try_for_each(|(uid, labels)| logs::labels::note(&root, uid, labels)));
         if let Err(error) = written.await {
-            debug!(error, "logs of pods that end now may not be found by their labels");
+            debug!(error, "cannot record pod labels; archived logs may not match label queries");
         }
     }
 }
@@ -36,43 +36,43 @@ fn labels(pod: &Value) -> BTreeMap<String, String> {
     labels.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
 }
 
-/// The folder of all logs.
+/// Returns the root directory of all logs.
 fn root(kubelet: &KubeletContext) -> PathBuf {
     kubelet.places.logs.parent().unwrap_or(&kubelet.places.logs).to_owned()
 }
 
-/// Puts away the logs of pods that are gone, by the names of their folders, and trims what is kept.
+/// Archives the logs of deleted pods, given by directory name, and trims the archive.
 pub async fn put_away(kubelet: &KubeletContext, gone: BTreeSet<String>) {
     let (root, own, limits) = (root(kubelet), kubelet.places.logs.clone(), limits(kubelet.facts().config.logs));
     let collected = kubelet.places.collected.clone();
     let done = blocking(move || {
         for folder in gone {
-            // Without room for it, it goes as if nothing were kept.
+            // If archiving fails, for example on a full disk, remove the logs anyway.
             if let Err(error) = keep::put_away(&root, &folder) {
-                info!(folder, %error, "logs of a pod that is gone are not kept");
+                info!(folder, %error, "cannot archive the logs of a deleted pod");
             }
             match collected::remove(&own.join(&folder)) {
-                Ok(()) => debug!(folder, "logs of a pod that is gone put away"),
-                Err(error) => debug!(folder, %error, "logs of a pod that is gone not removed"),
+                Ok(()) => debug!(folder, "removed the log directory of a deleted pod"),
+                Err(error) => debug!(folder, %error, "cannot remove the log directory of a deleted pod"),
             }
         }
         collected::clean(&collected);
         Ok(keep::trim(&root, limits))
     });
     if let Err(error) = done.await {
-        debug!(error, "logs not put away");
+        debug!(error, "cannot archive pod logs");
     }
 }
 
-/// Keeps the log of an attempt of a container before it is removed.
+/// Archives the log of a container attempt before it is removed.
 pub async fn put_attempt(kubelet: &KubeletContext, log: &Path) {
     let (root, log) = (root(kubelet), log.to_owned());
     if let Err(error) = blocking(move || keep::put_attempt(&root, &log)).await {
-        info!(error, "the log of a container that is gone is not kept");
+        info!(error, "cannot archive the log of a removed container");
     }
 }
 
-/// Removes all that is kept, for a disk that is full. Returns how many bytes are free now.
+/// Deletes the whole archive to relieve disk pressure. Returns the bytes freed.
 pub async fn remove_all(kubelet: &KubeletContext) -> u64 {
     let root = root(kubelet);
     blocking(move || Ok(keep::trim(&root, Limits { since: i64::MIN, bytes: 0 }))).await.unwrap_or_default()

@@ -1,4 +1,4 @@
-//! Runs the lanes of a pod's plans, each as a task of its own. Steps are in [`super::steps`].
+//! Runs the step sequences of a pod's plan, each as its own task. [`super::steps`] executes the individual steps.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +14,11 @@ use super::context::KubeletContext;
 use super::steps::Steps;
 use super::worker::{PodWorker, Running};
 
-/// Probes that go on as before are moved to the nearest multiple of this, once: those of a second run together then.
+/// Repeating probes are aligned once to a multiple of this, so that those within the same second run together.
 const GRID: Duration = Duration::from_secs(1);
 
 impl PodWorker {
-    /// Starts a lane, unless one of its key is in flight that is to be left to run.
+    /// Starts a step sequence, unless one with the same key is in flight and is not preempted.
     pub fn start(self: Arc<Self>, kubelet: Arc<KubeletContext>, lane: Lane) {
         let worker = self.clone();
         let mut inner = self.inner.lock();
@@ -31,13 +31,13 @@ impl PodWorker {
         let number = inner.lanes_started;
         let (key, deadline) = (lane.key.clone(), lane.deadline);
         let task = tokio::spawn(run(worker, kubelet, lane, number)).abort_handle();
-        // One that is displaced ends here.
+        // Inserting drops and aborts a preempted sequence.
         let plan = inner.plans;
         inner.lanes.insert(key, Running { number, plan, deadline, rests: false, task });
     }
 }
 
-/// Whether a lane that runs is left to, although one of its key is wanted with this deadline.
+/// Returns whether a running sequence continues when another with the same key and the deadline `requested` is planned.
 fn stays(running: Option<Timestamp>, wanted: Option<Timestamp>) -> bool {
     match (running, wanted) {
         (_, None) => true,
@@ -50,7 +50,7 @@ async fn run(mut worker: Arc<PodWorker>, kubelet: Arc<KubeletContext>, lane: Lan
     let mut began = Instant::now();
     let mut brought_news = carry_out(&worker, &kubelet, &lane).await;
     while let Some(pause) = lane.again.filter(|_| !brought_news && worker.rest(&lane.key, number)) {
-        // It ends with its pod.
+        // Hold only a weak reference while sleeping, so that the task ends with its pod.
         let waiting = Arc::downgrade(&worker);
         drop(worker);
         sleep_until(clock::tick_after(began + pause - GRID / 2, GRID)).await;
@@ -67,7 +67,7 @@ async fn run(mut worker: Arc<PodWorker>, kubelet: Arc<KubeletContext>, lane: Lan
     }
 }
 
-/// Tells whether something follows from what came of it.
+/// Executes the steps. Returns whether the results require a new plan.
 async fn carry_out(worker: &Arc<PodWorker>, kubelet: &Arc<KubeletContext>, lane: &Lane) -> bool {
     let mut steps = Steps::new(kubelet, worker);
     let (mut brought_news, mut changes_runtime) = (false, false);
@@ -85,7 +85,7 @@ async fn carry_out(worker: &Arc<PodWorker>, kubelet: &Arc<KubeletContext>, lane:
         }
     }
     if changes_runtime {
-        // The next plan must see what these steps did. Where the runtime does not answer, none is made until it does.
+        // The next plan must see the effects of these steps. If the runtime is down, planning waits until it recovers.
         let mut changed = kubelet.cache.refresh(Scope::Pod(&worker.uid)).await.unwrap_or_default();
         brought_news |= changed.remove(&worker.uid);
         changed.iter().for_each(|other| kubelet.wake(other));
@@ -93,7 +93,7 @@ async fn carry_out(worker: &Arc<PodWorker>, kubelet: &Arc<KubeletContext>, lane:
     brought_news
 }
 
-/// Whether the runtime's listing differs after a step.
+/// Returns whether a step can change the runtime's listing.
 fn changes(step: &Step) -> bool {
     !matches!(
         step,
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_lane_rests_until_it_is_carried_out_again_or_another_plan_is_made() {
+    async fn repeating_sequence_sleeps_until_next_run_or_new_plan() {
         let worker = PodWorker { uid: "u".into(), inner: Default::default() };
         let key = LaneKey::Pod;
         let fly = |plan| {
@@ -128,17 +128,17 @@ mod tests {
         };
         fly(0);
         assert!(worker.rest(&key, 7) && worker.resume(&key, 7));
-        assert!(!worker.rest(&key, 6), "another lane of its key has taken its place");
+        assert!(!worker.rest(&key, 6), "another sequence with this key replaced it");
         assert!(worker.rest(&key, 7));
-        assert!(worker.memory().2.is_empty(), "a plan that is made meanwhile decides anew");
+        assert!(worker.memory().2.is_empty(), "a new plan does not see a sleeping sequence as in flight");
         assert!(!worker.resume(&key, 7));
         fly(1);
-        assert_eq!(worker.memory().2.len(), 1, "what is under way goes on");
-        assert!(!worker.rest(&key, 7), "the newer plan has not asked for it");
+        assert_eq!(worker.memory().2.len(), 1, "a running sequence stays in flight");
+        assert!(!worker.rest(&key, 7), "the newer plan did not request it");
     }
 
     #[test]
-    fn a_later_deadline_displaces_nothing_and_an_earlier_one_does() {
+    fn only_an_earlier_deadline_preempts() {
         let at = |second| Some(Timestamp::from_second(second).unwrap());
         for (running, wanted, expect) in [
             (None, None, true),

@@ -1,9 +1,11 @@
-//! Runs the pods that are bound to this node. Main type: [`Kubelet`], a [`Work`] whose key is a pod's uid.
+//! The kubelet: runs the pods that are bound to this node.
 //!
-//! What comes next for a pod is decided by [`kubelet::pod::plan`]; here it is looked at, carried out and told. A run only
-//! looks, plans and starts: nothing that takes time happens in it, so that no pod waits for another. Lanes of steps are
-//! tasks ([`lanes`]), statuses and events are written beside them, and each end refreshes its pod.
-//! Spec: the kubelet of Kubernetes 1.36, <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>.
+//! [`Kubelet`] is a [`Work`] keyed by pod UID. `kubelet-core` decides a pod's next steps; this crate observes the node,
+//! executes the steps and reports the results. A sync only observes, plans and starts tasks. It does nothing slow, so
+//! no pod waits for another. Step sequences, status writes and Events run as separate tasks, and each finished sequence
+//! triggers another sync of its pod.
+//!
+//! Follows the kubelet of Kubernetes 1.36: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,16 +71,16 @@ pub use start::{Running, Setup, start};
 /// A pod's `metadata.uid`.
 pub type Uid = String;
 
-/// A run only looks, plans and starts.
+/// The deadline of a sync, which only observes, plans and starts tasks.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Soonest a pod is planned again by the clock: a plan that wants to be made again at once must not spin.
+/// Minimum delay of a timed sync, so that a plan with an immediate wake-up cannot spin.
 const SOONEST: Duration = Duration::from_millis(10);
 
-/// How the host treats [`Kubelet`]. The resync is the feed's.
+/// Supervision rules for [`Kubelet`]. The event feed handles resyncs.
 pub const RULES: Rules<Uid> = Rules { name: "kubelet", deadline: DEADLINE, resync: None };
 
-/// See the file's head. Dropping it ends the lanes under way; what runs in containers goes on.
+/// Syncs the pods of this node. Dropping it cancels the steps in flight, but containers keep running.
 #[derive(Debug)]
 pub struct Kubelet {
     kubelet: Arc<KubeletContext>,
@@ -86,13 +88,13 @@ pub struct Kubelet {
 }
 
 impl Kubelet {
-    /// Runs the pods of this machine.
+    /// Creates the kubelet.
     pub fn new(kubelet: Arc<KubeletContext>) -> Self {
         Self { kubelet, workers: Mutex::default() }
     }
 
     async fn refresh(&self, uid: Uid) -> Result<Next, Error> {
-        // Without a listing or a network nothing can be compared; both refresh all pods once they are there.
+        // Planning needs the runtime's state and the network. Each triggers a sync of all pods when it becomes ready.
         if !self.kubelet.is_ready() {
             return Ok(Next::Done);
         }
@@ -100,7 +102,7 @@ impl Kubelet {
         let object = worker.newest(self.kubelet.pod(&uid));
         let plan = match &object {
             Some(object) => self.plan(&worker, object).await?,
-            // Before all pods are known, one that is not there says nothing.
+            // A missing pod is an orphan only once the pod list has synced.
             None if !self.kubelet.knows_pods() => return Ok(Next::Done),
             None => self.plan_orphan(&worker),
         };
@@ -147,15 +149,15 @@ impl Kubelet {
         let observed = self.observe_now(worker);
         let (history, results, in_flight) = worker.memory();
         for result in &results {
-            // Nobody is left whose events could tell.
+            // There is no Pod object to record an Event for.
             if let Outcome::Failed { message } = &result.outcome {
-                warn!(pod = worker.uid, message, "what is left of a pod cannot be taken away yet");
+                warn!(pod = worker.uid, message, "cannot clean up an orphaned pod yet");
             }
         }
         pod::plan_orphan(&observed, &history, &results, &in_flight, clock::now())
     }
 
-    /// Whether a pod may run here: asked when it is first seen.
+    /// Runs admission for a pod that is seen for the first time.
     async fn admit(&self, pod: &Pod, facts: &NodeFacts) -> Result<(), Verdict> {
         if *self.kubelet.shutting_down.borrow() {
             return Err(node::closed());
@@ -165,7 +167,7 @@ impl Kubelet {
         profiles::app_armor(pod).await
     }
 
-    /// Leaves in a pod what it gets of what it wants.
+    /// Admits a requested resize, or resets `pod` to its allocated resources.
     fn resize(&self, pod: &mut Arc<Pod>, history: &History) -> Option<Pending> {
         let node = self.kubelet.node.borrow().clone()?;
         if !resize::is_wanted(pod, history) {
@@ -175,13 +177,13 @@ impl Kubelet {
         resize::consider(Arc::make_mut(pod), history, &others, &node)
     }
 
-    /// Whether there is room for it, and nothing against it.
+    /// Checks the pod against the node's capacity and constraints.
     fn fits(&self, pod: &Pod) -> Result<(), Verdict> {
         let node = self.kubelet.node.borrow().clone();
         node.map_or(Ok(()), |node| node::admit(pod, &self.others(pod), &node))
     }
 
-    /// The other pods that run here, as they take room.
+    /// Returns the other active pods on this node, with their allocated resources.
     fn others(&self, pod: &Pod) -> Vec<Arc<Pod>> {
         let others = self.kubelet.pods.list();
         let others = others.iter().filter(|other| {
@@ -219,7 +221,7 @@ impl Kubelet {
         let finished = plan.finished;
         let held = worker.hold(plan.status.as_ref());
         if let Err(error) = worker.remember(&self.kubelet, plan.history, plan.persist) {
-            warn!(pod = %worker.uid, %error, "history not written, next try with the next change");
+            warn!(pod = %worker.uid, %error, "cannot write the pod checkpoint; retrying at the next change");
         }
         if let Some(object) = object {
             let pod = worker.pod_ref();
@@ -250,19 +252,20 @@ impl Kubelet {
         }
     }
 
-    /// Nothing is left of it here. Its history goes once the API has it no longer: until then it tells that all is done.
+    /// Drops the state of a finished pod once it is gone from the API. Until then, the history records that cleanup is
+    /// complete.
     fn forget(&self, worker: &Arc<PodWorker>, gone: bool) {
         if gone {
             self.kubelet.references.release(&worker.uid);
             if let Err(error) = history::remove(&self.kubelet.pod_dir(&worker.uid)) {
-                warn!(pod = %worker.uid, %error, "a pod's folder not removed");
+                warn!(pod = %worker.uid, %error, "cannot remove the pod directory");
             }
             self.workers.lock().remove(&worker.uid);
         }
     }
 }
 
-/// From now to a time; zero if it is past.
+/// Returns the time until `at`, or zero if it has passed.
 fn until(at: Timestamp) -> Duration {
     Duration::try_from(at.duration_since(clock::now())).unwrap_or(Duration::ZERO)
 }

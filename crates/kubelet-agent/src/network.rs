@@ -1,4 +1,4 @@
-//! Who attaches pods to the network. Main type: [`Network`]: [`PodNetwork`] on a machine, a twin in tests.
+//! The kubelet's interface to pod networking. [`PodNetwork`] implements it on a real node, and a fake does in tests.
 
 use std::path::Path;
 
@@ -6,17 +6,17 @@ use futures::future::BoxFuture;
 use net_pod::pod::{Attachment, PodNetwork};
 use tokio::sync::watch;
 
-/// Attaches pods. Every request may be repeated.
+/// Attaches pods to the network. All operations are idempotent.
 pub trait Network: Send + Sync + 'static {
-    /// Gives a pod a network namespace and addresses; the namespace may be one that others made.
+    /// Gives a pod a network namespace and IP addresses. `namespace` can name an existing namespace to use.
     fn attach<'a>(&'a self, uid: &'a str, namespace: Option<&'a Path>) -> BoxFuture<'a, Result<Attachment, String>>;
-    /// Takes them away.
+    /// Releases a pod's namespace and addresses.
     fn detach<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), String>>;
-    /// All pods that have them, those of earlier processes included.
+    /// Returns all attached pods, including those attached by an earlier process.
     fn attached(&self) -> Vec<(String, Attachment)>;
-    /// Changes whenever a pod has got or lost its addresses.
+    /// Returns a receiver that is notified when a pod is attached or detached.
     fn changes(&self) -> watch::Receiver<u64>;
-    /// Where a pod is attached.
+    /// Returns a pod's attachment.
     fn attachment(&self, uid: &str) -> Option<Attachment> {
         self.attached().into_iter().find(|(attached, _)| attached == uid).map(|(_, attachment)| attachment)
     }
@@ -40,7 +40,7 @@ impl Network for PodNetwork {
     }
 }
 
-/// An error and its causes, as people read them.
+/// Formats an error with its chain of sources.
 pub fn told(error: &dyn std::error::Error) -> String {
     match error.source() {
         Some(cause) => format!("{error}: {}", told(cause)),
@@ -57,7 +57,7 @@ pub(crate) mod twin {
 
     use super::*;
 
-    /// Addresses and no network.
+    /// Assigns addresses without creating a network.
     #[derive(Debug, Default)]
     pub(crate) struct NoNetwork(Mutex<BTreeMap<String, Attachment>>);
 

@@ -1,8 +1,10 @@
-//! Keeps this node's Node object and Lease: made once, its status written when it changes and every five minutes.
-//! Main type: [`NodeKeeper`], a singleton [`Work`]. What users set on the object (labels, taints, annotations) stays.
+//! Registers this node and maintains its Node object and Lease. The status is written when it changes, and every five
+//! minutes. Labels, taints and annotations that users set are preserved.
 //!
-//! Heartbeats of the status are no writes: who is alive is told by gossip. The Lease is renewed for tools that read it, see
-//! [`kubelet::node::lease`]. Spec: <https://kubernetes.io/docs/concepts/architecture/nodes/>.
+//! [`NodeStatusManager`] is a singleton [`Work`]. Heartbeats cause no status writes, because gossip detects node
+//! failures. The Lease is renewed only for external tools.
+//!
+//! See <https://kubernetes.io/docs/concepts/architecture/nodes/>.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,51 +42,51 @@ mod registration;
 
 pub use registration::{Cloud, Registration};
 
-/// How often the machine is looked at; upstream's `nodeStatusUpdateFrequency`.
+/// How often the status is computed. Upstream's `nodeStatusUpdateFrequency`.
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// The status is written so often although it says nothing new, spread by up to a fifth: upstream's `nodeStatusReportFrequency`.
+/// How often an unchanged status is written, with up to 20% jitter. Upstream's `nodeStatusReportFrequency`.
 const HEARTBEAT: Duration = Duration::from_secs(300);
 
-/// What upstream's scheduler looks for before it places pods that need it.
+/// The `declaredFeatures` that upstream's scheduler requires for pods that use them.
 const DECLARED: &[&str] = &["RestartAllContainersOnContainerExits"];
 
-/// Images told of; upstream's `nodeStatusMaxImages`.
+/// Maximum number of reported images. Upstream's `nodeStatusMaxImages`.
 const IMAGES_MAX: usize = 50;
 
-/// How the host treats [`NodeKeeper`].
+/// Returns the supervision rules for [`NodeStatusManager`].
 pub fn rules() -> Rules<()> {
     Rules { name: "node", deadline: Duration::from_secs(60), resync: Some((PERIOD, vec![()])) }
 }
 
-/// See the file's head.
+/// Keeps this node's Node object and Lease up to date.
 pub struct NodeKeeper {
     kubelet: Arc<KubeletContext>,
     registration: watch::Receiver<Option<Registration>>,
-    /// This node's object.
+    /// Watches this node's Node object.
     informer: Informer,
     written: Mutex<Option<Written>>,
     leased: Mutex<Option<Instant>>,
 }
 
-/// The last status that was written, without heartbeats.
+/// The last written status, without heartbeat times.
 #[derive(Debug)]
 struct Written {
     at: Instant,
     told: Value,
-    /// What the API made of it: what is empty may be left out.
+    /// The status as the API server stored it, which may omit empty fields.
     stored: Value,
 }
 
 impl Written {
-    /// Whether the API has a status already: it made the same of it before.
+    /// Returns whether writing `computed` would change nothing, because it produced `stored` before.
     fn has(&self, told: &Value, stored: &Value) -> bool {
         self.told == *told && self.stored == *stored
     }
 }
 
 impl NodeKeeper {
-    /// Keeps the object of this machine's node.
+    /// Creates the manager for this node.
     pub fn new(
         kubelet: Arc<KubeletContext>,
         registration: watch::Receiver<Option<Registration>>,
@@ -111,29 +113,29 @@ impl NodeKeeper {
     async fn create(&self, registration: &Registration) -> Result<Arc<Value>, Error> {
         let api = &self.kubelet.api;
         let made = match api.create(&NODE, "", &object(&self.kubelet.name, registration)).await {
-            // A label that no kubelet may set must not keep a machine out.
+            // A label that kubelets may not set must not prevent registration.
             Err(error) if error.code() == 403 && !registration.labels.is_empty() => {
-                warn!(%error, "the node is registered without its own labels: set these as an administrator");
+                warn!(%error, "registering the node without its labels; an administrator must set them");
                 let bare = Registration { labels: BTreeMap::new(), ..registration.clone() };
                 api.create(&NODE, "", &object(&self.kubelet.name, &bare)).await
             }
-            // It is there, the informer is late.
+            // The Node exists, but the informer has not seen it yet.
             Err(error) if error.code() == 409 => api.get(&NODE, "", &self.kubelet.name).await,
             told => told,
         };
-        let made = made.map_err(|error| failed("the Node object is not made", &error))?;
+        let made = made.map_err(|error| failed("cannot create the Node object", &error))?;
         info!(node = self.kubelet.name, "registered the node");
         self.kubelet.recorder.node(&self.kubelet.name, "Normal", "Starting", "Starting kubelet.");
         Ok(Arc::new(made))
     }
 
-    /// Brings our own labels and facts to what they should be, and leaves all others.
+    /// Reconciles the labels, annotations and spec fields that the kubelet owns, and leaves all others alone.
     async fn labelled(&self, registration: &Registration, node: &Arc<Value>) -> Result<Arc<Value>, Error> {
         let of = meta::annotation(node, MEMBER_ID);
         if of.is_some_and(|id| id != registration.id) && pod_cidrs(node) != ranges(registration) {
-            // Ranges of a Node never change: the old one has to go first.
+            // A Node's pod CIDRs are immutable, so the old Node must be deleted first.
             let why =
-                "the Node object of this name is of a member that is gone; it is taken over once that was removed";
+                "a Node object with this name belongs to a former member; waiting for it to be deleted";
             return Err(why.into());
         }
         let patch = difference(&self.kubelet.name, registration, node);
@@ -141,7 +143,7 @@ impl NodeKeeper {
             return Ok(node.clone());
         }
         let patched = self.kubelet.api.patch(&NODE, "", &self.kubelet.name, "", &patch, PatchType::MergePatch).await;
-        Ok(Arc::new(patched.map_err(|error| failed("the Node's labels are not kept", &error))?))
+        Ok(Arc::new(patched.map_err(|error| failed("cannot update the Node's labels", &error))?))
     }
 
     async fn tell_status(&self, registration: &Registration, node: &Value) -> Result<Option<Timestamp>, Error> {
@@ -160,7 +162,7 @@ impl NodeKeeper {
         ]);
         let name = &self.kubelet.name;
         let patched = self.kubelet.api.patch(&NODE, "", name, "status", &patch, PatchType::JsonPatch).await;
-        let patched = patched.map_err(|error| failed("the Node's status is not written", &error))?;
+        let patched = patched.map_err(|error| failed("cannot write the Node's status", &error))?;
         let stored = without_heartbeats(patched.get("status").unwrap_or(&Value::Null));
         *self.written.lock() = Some(Written { at: Instant::now(), told, stored });
         self.tell_changes(&old, &patched);
@@ -180,7 +182,7 @@ impl NodeKeeper {
             Ok(version) => format!("{}://{}", version.name, version.version),
             Err(_) => text(node, "/status/nodeInfo/containerRuntimeVersion").to_owned(),
         };
-        // What others keep in the status stays.
+        // Preserve the status fields that other components own.
         let mut status = node.get("status").and_then(Value::as_object).cloned().unwrap_or_default();
         let mut set = |name: &str, value: Value| _ = status.insert(name.to_owned(), value);
         set("capacity", json!(plan.capacity));
@@ -208,7 +210,7 @@ impl NodeKeeper {
         (Value::Object(status), plan.wake_at)
     }
 
-    /// Plans for pods need what can be allocated.
+    /// Publishes the allocatable resources to the pod planner.
     fn note_allocatable(&self, allocatable: &node::ResourceList, memory_bytes: i64) {
         let mut facts = self.kubelet.facts.write();
         if facts.allocatable != *allocatable || facts.memory_bytes != memory_bytes {
@@ -218,7 +220,7 @@ impl NodeKeeper {
         }
     }
 
-    /// The largest images first, as upstream has them.
+    /// Returns the node's images, largest first, as upstream.
     async fn images(&self) -> Option<Value> {
         let mut images = self.kubelet.runtime.images().await.ok()?;
         images.sort_by(|a, b| b.size.cmp(&a.size).then_with(|| a.reference.cmp(&b.reference)));
@@ -229,7 +231,7 @@ impl NodeKeeper {
         Some(told.collect())
     }
 
-    /// Events of conditions that changed.
+    /// Records Events for the conditions that changed.
     fn tell_changes(&self, old: &Value, new: &Value) {
         let recorder = &self.kubelet.recorder;
         let name = &self.kubelet.name;
@@ -245,12 +247,12 @@ impl NodeKeeper {
         }
     }
 
-    /// Renews the Lease when it is time. One that cannot be renewed, as without a quorum, says what is true.
+    /// Renews the Lease when it is due. If renewal fails, for example without quorum, the Lease correctly goes stale.
     async fn lease(&self, node: &Value) -> Result<(), Error> {
         const NAMESPACE: &str = "kube-node-lease";
         let nodes = self.kubelet.membership.borrow().as_ref().map_or(1, |known| known.nodes);
         let period = node::lease::period(self.kubelet.facts().config.lease, nodes);
-        // Half a round early rather than half a round late.
+        // Prefer renewing half a period early to half a period late.
         if self.leased.lock().is_some_and(|at| at.elapsed() + PERIOD / 2 < period) {
             return Ok(());
         }
@@ -265,19 +267,19 @@ impl NodeKeeper {
         };
         match renewed {
             Ok(_) => *self.leased.lock() = Some(Instant::now()),
-            Err(error) => debug!(%error, "the Node's Lease is not renewed"),
+            Err(error) => debug!(%error, "cannot renew the node Lease"),
         }
         Ok(())
     }
 }
 
-/// What pods may ask of each program that runs containers.
+/// Returns `status.runtimeHandlers`, the features of each runtime handler.
 fn runtime_handlers(handlers: &BTreeMap<String, bool>, features: &Features) -> Value {
     let can = |users: bool| json!({ "recursiveReadOnlyMounts": false, "userNamespaces": users && features.no_users.is_none() });
     handlers.iter().map(|(name, users)| json!({ "name": name, "features": can(*users) })).collect()
 }
 
-/// Events by condition and status.
+/// Event reasons by condition type and status.
 const REASONS: &[(&str, &str, &str)] = &[
     ("Ready", "True", "NodeReady"),
     ("Ready", "False", "NodeNotReady"),
@@ -293,7 +295,7 @@ fn failed(what: &str, error: &ApiError) -> Error {
     format!("{what}: {error}").into()
 }
 
-/// A status without the times that say nothing new.
+/// Returns a status without `lastHeartbeatTime`.
 fn without_heartbeats(status: &Value) -> Value {
     let mut status = status.clone();
     for condition in status.get_mut("conditions").and_then(Value::as_array_mut).into_iter().flatten() {
@@ -317,17 +319,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heartbeats_are_no_change() {
+    fn heartbeat_times_are_not_a_change() {
         let status = |beat: &str, ready: &str| json!({ "conditions": [{ "type": "Ready", "status": ready, "lastHeartbeatTime": beat }] });
         assert_eq!(without_heartbeats(&status("1", "True")), without_heartbeats(&status("2", "True")));
         assert_ne!(without_heartbeats(&status("1", "True")), without_heartbeats(&status("1", "False")));
     }
 
     #[test]
-    fn what_the_api_leaves_out_is_no_change() {
+    fn fields_omitted_by_the_api_are_not_a_change() {
         let last = Written { at: Instant::now(), told: json!({ "name": "" }), stored: json!({}) };
         assert!(last.has(&json!({ "name": "" }), &json!({})));
         assert!(!last.has(&json!({ "name": "a" }), &json!({})));
-        assert!(!last.has(&json!({ "name": "" }), &json!({ "name": "b" })), "somebody else wrote");
+        assert!(!last.has(&json!({ "name": "" }), &json!({ "name": "b" })), "another writer changed the status");
     }
 }

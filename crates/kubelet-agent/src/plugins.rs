@@ -1,8 +1,10 @@
-//! Plugins that register by a socket in the folder `plugins_registry` of the kubelet's: drivers of storage and of devices. Main function: [`follow`].
-//! Spec: <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/pluginregistration/v1/api.proto>.
+//! The plugin watcher: discovers CSI and DRA drivers by their sockets in `plugins_registry` under the kubelet root
+//! directory.
 //!
-//! A socket that comes is asked who is there; one that is gone, or another by now, ends what was registered. Another sort of plugin is a
-//! row of `SORTS`.
+//! Each new socket is queried for its plugin information. A plugin is deregistered when its socket is removed or
+//! replaced. To support another plugin type, add it to `PLUGIN_TYPES`.
+//!
+//! See <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/pluginregistration/v1/api.proto>.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,45 +25,45 @@ use wire::{Empty, Info, Registered};
 
 pub mod wire;
 
-/// Folder of the sockets.
+/// The directory of registration sockets.
 const FOLDER: &str = "plugins_registry";
 
-/// Folders within the kubelet's that manifests of plugins expect to be there.
+/// Directories under the kubelet root that plugin manifests expect to exist.
 const FOLDERS: [&str; 3] = ["plugins", FOLDER, "pods"];
 
-/// Sockets looked at; more are none.
+/// Maximum number of sockets. Any more are ignored.
 const SOCKETS_MAX: usize = 256;
 
-/// The wait after a plugin that could not register; doubles up to the last. Upstream's numbers.
+/// The initial and maximum retry delay after a failed registration, as upstream.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(122));
 
-/// The folder is looked at although nothing was heard.
+/// The interval for rescanning the directory without a notification.
 const RESYNC: Duration = Duration::from_secs(60);
 
-/// A sort of plugins.
+/// A plugin type and its handlers.
 pub(crate) struct Sort {
-    /// What its plugins call themselves.
+    /// The type name that plugins report.
     pub(crate) kind: &'static str,
-    /// One has come.
+    /// Registers a plugin.
     pub(crate) register: fn(&KubeletContext, Info) -> BoxFuture<'_, Result<(), String>>,
-    /// It is gone; another of its name may have come before.
+    /// Deregisters a plugin. Another with the same name may have registered already.
     pub(crate) leave: fn(&KubeletContext, &Info),
 }
 
-/// Every sort there is.
+/// All supported plugin types.
 const SORTS: &[Sort] = &[claims::SORT, csi::SORT];
 
-/// A socket: another in its place is another plugin.
+/// Identifies a socket file, so that a replacement counts as a new plugin.
 type Identity = (u64, i64, i64);
 
-/// What became of a socket.
+/// The registration state of a socket.
 enum Standing {
     Registered(Info),
-    /// It is asked again then, after so many tries.
+    /// When to retry, and the number of tries so far.
     Failed(Instant, u32),
 }
 
-/// Registers what comes, until dropped.
+/// Registers plugins as they appear, until dropped.
 pub async fn follow(kubelet: Arc<KubeletContext>) {
     let root = kubelet.facts().root.clone();
     let folder = root.join(FOLDER);
@@ -72,7 +74,7 @@ pub async fn follow(kubelet: Arc<KubeletContext>) {
     let watched = made.and_then(|()| LogWatcher::new()).and_then(|watcher| Ok((watcher.watch(&folder)?, watcher)));
     let (mut changes, _watcher) = match watched {
         Ok(watched) => watched,
-        Err(error) => return warn!(folder = %folder.display(), %error, "no plugin can register here"),
+        Err(error) => return warn!(folder = %folder.display(), %error, "cannot watch the plugin registration directory"),
     };
     let mut known = BTreeMap::new();
     loop {
@@ -100,7 +102,7 @@ async fn look(kubelet: &KubeletContext, folder: &Path, known: &mut BTreeMap<Path
         if let Some((_, Standing::Registered(info))) = known.remove(&path)
             && let Some(sort) = sort(&info)
         {
-            info!(plugin = info.name, "a plugin is gone");
+            info!(plugin = info.name, "plugin deregistered");
             (sort.leave)(kubelet, &info);
         }
     }
@@ -110,7 +112,7 @@ async fn look(kubelet: &KubeletContext, folder: &Path, known: &mut BTreeMap<Path
         Some((_, Standing::Failed(_, tries))) => Some((path, identity, *tries)),
         None => Some((path, identity, 0)),
     });
-    // One that does not answer must not hold up the others.
+    // Register concurrently, so that an unresponsive plugin does not block the others.
     let asked = due.map(|(path, identity, tries)| async move {
         let standing = ask(kubelet, &path, tries).await;
         (path, (identity, standing))
@@ -123,16 +125,16 @@ async fn ask(kubelet: &KubeletContext, path: &Path, tries: u32) -> Standing {
     match register(kubelet, path).await {
         Ok(info) => Standing::Registered(info),
         Err(error) => {
-            // A socket that has just come may have nobody yet who listens.
+            // Ignore the first failure, because a new socket may not have a listener yet.
             if tries == 1 {
-                warn!(socket = %path.display(), error, "a plugin is not registered, trying on");
+                warn!(socket = %path.display(), error, "cannot register a plugin; retrying");
             }
             Standing::Failed(Instant::now() + (PAUSES.0 * (1 << tries.min(8))).min(PAUSES.1), tries + 1)
         }
     }
 }
 
-/// The sockets of the folder and of those within it. Names with a dot in front are somebody's that is not ready yet.
+/// Returns the sockets in the directory and its direct subdirectories. Hidden names are not ready yet and are skipped.
 fn sockets(folder: &Path) -> BTreeMap<PathBuf, Identity> {
     let entries = |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten();
     let shown = |entry: &fs::DirEntry| !entry.file_name().as_encoded_bytes().starts_with(b".");
@@ -151,7 +153,7 @@ fn sort(info: &Info) -> Option<&'static Sort> {
     SORTS.iter().find(|sort| sort.kind == info.kind)
 }
 
-/// Asks who is there, takes it in, and tells it so.
+/// Queries a plugin's information, registers it, and notifies it of the result.
 async fn register(kubelet: &KubeletContext, path: &Path) -> Result<Info, String> {
     let socket = Socket::at(path.to_owned());
     let told = |status| refusal(&status);
@@ -167,6 +169,6 @@ async fn register(kubelet: &KubeletContext, path: &Path) -> Result<Info, String>
     let heard: Result<Empty, _> = socket.ask("/pluginregistration.Registration/NotifyRegistrationStatus", answer).await;
     registered?;
     heard.map_err(told)?;
-    info!(plugin = info.name, kind = info.kind, "a plugin has registered");
+    info!(plugin = info.name, kind = info.kind, "plugin registered");
     Ok(info)
 }

@@ -1,7 +1,9 @@
-//! Tells monitors which container has which devices: `v1.PodResourcesLister`, at a socket beside that of device plugins.
-//! Main function: [`serve`]. Spec: <https://kubernetes.io/docs/concepts/extend-kubernetes/compute-storage-net/device-plugins/#monitoring-device-plugin-resources>.
+//! The pod resources API (`v1.PodResourcesLister`), which shows monitoring agents each container's devices.
 //!
-//! No container has CPUs or memory to itself here: those lists stay empty.
+//! The CPU and memory lists are always empty, because Mesh does not allocate them exclusively.
+//!
+//! See
+//! <https://kubernetes.io/docs/concepts/extend-kubernetes/compute-storage-net/device-plugins/#monitoring-device-plugin-resources>.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,7 +19,7 @@ use super::context::KubeletContext;
 use super::devices::{Held, alive};
 use super::grpc;
 
-/// Where monitors look, below the kubelet's folder.
+/// The socket path, relative to the kubelet root directory.
 const SOCKET: &str = "pod-resources/kubelet.sock";
 
 #[derive(Clone, PartialEq, Message)]
@@ -106,12 +108,12 @@ struct ContainerDevices {
     ids: Vec<String>,
 }
 
-/// Answers monitors until dropped; `folder` is the kubelet's.
+/// Serves the API until dropped. `dir` is the kubelet root directory.
 pub async fn serve(kubelet: Arc<KubeletContext>, folder: &Path) {
     let socket = folder.join(SOCKET);
     let listener = match grpc::listen(&socket).await {
         Ok(listener) => listener,
-        Err(error) => return warn!(socket = %socket.display(), %error, "monitors are not told who has which devices"),
+        Err(error) => return warn!(socket = %socket.display(), %error, "cannot serve the pod resources API"),
     };
     let call = move |request: hyper::Request<hyper::body::Incoming>| {
         let kubelet = kubelet.clone();
@@ -134,7 +136,7 @@ pub async fn serve(kubelet: Arc<KubeletContext>, folder: &Path) {
     grpc::serve(listener, call).await;
 }
 
-/// All pods that have not ended.
+/// Returns the resources of all pods that are not in a terminal phase.
 fn list(kubelet: &KubeletContext) -> Vec<PodResources> {
     let pods = alive(kubelet).into_iter().filter_map(|uid| kubelet.pod(&uid));
     pods.filter_map(|pod| of_pod(kubelet, &pod)).collect()
@@ -189,11 +191,11 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// What a monitor hears: pods, and the devices of their first containers.
+    /// Calls `List` and returns each pod with the devices of its first container.
     pub(crate) async fn told(folder: &Path) -> Vec<(String, Vec<String>)> {
         let socket = folder.join(SOCKET);
         while !socket.exists() {
-            // awaited: a socket, which tells nobody
+            // awaited: the socket, whose creation sends no notification
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
         let channel = Endpoint::from_static("http://node").connect_with_connector_lazy(tower::service_fn(move |_| {

@@ -1,6 +1,7 @@
-//! The pods of this node: those that the API binds to it, and those that files of the node describe. Main type: [`Pods`].
+//! The pod manager: the pods bound to this node in the API, together with the static pods.
 //!
-//! A file's pod runs by itself. The API has a mirror of it, which shows its status and decides nothing: here, the one stands for both.
+//! A static pod runs independently of the API. Its mirror pod only shows its status, and the two are presented here as
+//! one pod.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,25 +15,26 @@ use tokio::sync::watch;
 
 use node_api::{Informer, Key};
 
-/// Pods that are remembered as read, those that are gone among them; past it all are forgotten. Far more than a node runs.
+/// Maximum number of cached parsed pods, including deleted ones. The cache is cleared when it is full. This is far more
+/// than a node runs.
 const READ_MAX: usize = 1024;
 
-/// Pods of files, by namespace and name.
+/// Static pods, by namespace and name.
 pub type Own = BTreeMap<Key, Arc<Value>>;
 
-/// An object, and the pod that it describes.
+/// An object and its parsed form.
 type Read = (Arc<Value>, Arc<Pod>);
 
-/// See the file's head.
+/// The pods of this node.
 #[derive(Debug)]
 pub struct Pods {
     bound: Informer,
     own: watch::Sender<Arc<Own>>,
-    /// By uid, what was read last, and of what: who looks at all pods now and then finds them as they were.
+    /// The last parsed version of each pod by UID, so that periodic scans do not parse them again.
     read: Mutex<BTreeMap<String, Read>>,
 }
 
-/// Keys of pods that changed.
+/// A stream of the keys of changed pods.
 #[derive(Debug)]
 pub struct Changes {
     bound: node_api::Changes,
@@ -41,7 +43,7 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// The keys that changed since the last call; waits for the first one.
+    /// Waits for a change and returns the keys that changed since the last call.
     pub async fn next(&mut self) -> BTreeSet<Key> {
         tokio::select! {
             keys = self.bound.next() => keys,
@@ -55,22 +57,22 @@ impl Changes {
 }
 
 impl Pods {
-    /// Those that the API binds; files have none yet.
+    /// Creates the manager with no static pods.
     pub fn new(bound: Informer) -> Self {
         Self { bound, own: watch::Sender::default(), read: Mutex::default() }
     }
 
-    /// Those that the API binds, as it has them.
+    /// Returns the informer for the pods bound to this node, including mirror pods.
     pub fn bound(&self) -> &Informer {
         &self.bound
     }
 
-    /// Those of files.
+    /// Returns the static pods.
     pub fn own(&self) -> Arc<Own> {
         self.own.borrow().clone()
     }
 
-    /// These are the pods of files now.
+    /// Replaces the static pods.
     pub fn set_own(&self, own: Own) {
         self.own.send_if_modified(|known| {
             let changed = **known != own;
@@ -79,7 +81,7 @@ impl Pods {
         });
     }
 
-    /// A pod, as last seen.
+    /// Returns a pod by namespace and name.
     pub fn get(&self, namespace: &str, name: &str) -> Option<Arc<Value>> {
         let own = self.own().get(&(namespace.to_owned(), name.to_owned())).cloned();
         match (own, self.bound.get(namespace, name)) {
@@ -88,14 +90,14 @@ impl Pods {
         }
     }
 
-    /// The first pod that is so, as last seen.
+    /// Returns the first pod that matches a predicate.
     pub fn find(&self, is: impl Fn(&Value) -> bool) -> Option<Arc<Value>> {
         let own = self.own().values().find(|pod| is(pod)).cloned();
         let own = own.and_then(|pod| self.get(meta::namespace(&pod), meta::name(&pod)));
         own.or_else(|| self.bound.find(|pod| !is_mirror(pod) && is(pod)))
     }
 
-    /// All pods, as last seen.
+    /// Returns all pods.
     pub fn list(&self) -> Vec<Arc<Value>> {
         let own = self.own();
         let mut all = self.bound.list();
@@ -104,10 +106,10 @@ impl Pods {
         all
     }
 
-    /// The pod that one of these objects describes.
+    /// Parses a pod object, using the cache.
     ///
     /// # Errors
-    /// Where it describes none.
+    /// Fails if the object is not a valid Pod.
     pub fn read(&self, object: &Arc<Value>) -> Result<Arc<Pod>, serde_json::Error> {
         let uid = meta::uid(object);
         if let Some((_, pod)) = self.read.lock().get(uid).filter(|(of, _)| Arc::ptr_eq(of, object)) {
@@ -122,24 +124,25 @@ impl Pods {
         Ok(pod)
     }
 
-    /// Whether all pods that the API binds were seen once: only then does an absence say anything.
+    /// Returns whether the informer has synced, so that a missing pod is really deleted.
     pub fn synced(&self) -> bool {
         self.bound.synced()
     }
 
-    /// Returns once [`Pods::synced`].
+    /// Waits until [`PodManager::synced`] is true.
     pub async fn wait_synced(&self) {
         self.bound.wait_synced().await;
     }
 
-    /// The keys that change from now on, after all that are there.
+    /// Subscribes to changes, starting with the keys of all existing pods.
     pub fn changes(&self) -> Changes {
         let mut own = self.own.subscribe();
         own.mark_changed();
         Changes { bound: self.bound.changes(), own, known: BTreeSet::new() }
     }
 
-    /// Uid and revision of the object that has a pod's status at the API; a file's pod may have none yet.
+    /// Returns the UID and resource version of the API object that holds a pod's status. A static pod has none until
+    /// its mirror pod exists.
     pub fn at_api(&self, pod: &Value) -> Option<(String, String)> {
         let (namespace, name) = (meta::namespace(pod), meta::name(pod));
         let told = |object: &Value| (meta::uid(object).to_owned(), meta::resource_version(object).to_owned());
@@ -151,7 +154,7 @@ impl Pods {
         }
     }
 
-    /// What the API answered to a status, as a pod of this node.
+    /// Converts the response to a status update into a pod of this node, mapping a mirror pod to its static pod.
     pub fn seen(&self, answered: Value) -> Option<Arc<Value>> {
         if !is_mirror(&answered) {
             return Some(Arc::new(answered));
@@ -161,7 +164,7 @@ impl Pods {
     }
 }
 
-/// A file's pod with the status that its mirror has.
+/// Returns a static pod with its mirror pod's status.
 fn shown(own: Arc<Value>, mirror: Option<&Value>) -> Arc<Value> {
     let Some(mirror) = mirror.filter(|mirror| is_mirror_of(mirror, &own)) else { return own };
     let mut pod = (*own).clone();

@@ -1,5 +1,7 @@
-//! What confines containers: files of the node ([`seccomp`], profiles of type `Localhost`), and AppArmor's profiles ([`mod@app_armor`]).
-//! Spec: <https://kubernetes.io/docs/tutorials/security/seccomp/> and `apparmor` beside it.
+//! Loads `Localhost` seccomp profiles from the node ([`seccomp`]) and checks AppArmor profiles.
+//!
+//! See <https://kubernetes.io/docs/tutorials/security/seccomp/> and
+//! <https://kubernetes.io/docs/tutorials/security/apparmor/>.
 
 use std::{
     io::{self, Read},
@@ -16,19 +18,19 @@ use tracing::info;
 use super::host_facts;
 use super::volumes::{beneath, mounts::blocking};
 
-/// Compiles AppArmor's profiles and gives them to the kernel, which takes them in that form only.
+/// The tool that compiles AppArmor profiles and loads them. The kernel accepts only compiled profiles.
 const PARSER: &str = "apparmor_parser";
 
-/// Longest time that takes: other pods wait for it.
+/// The timeout of the parser, because other pods wait for it.
 const PARSER_MAX: Duration = Duration::from_secs(10);
 
-/// Bytes of a profile: one that names every system call with its arguments is a tenth of that.
+/// Maximum size of a seccomp profile. One that lists every syscall with its arguments is a tenth of this.
 const BYTES_MAX: u64 = 1 << 20;
 
-/// What a container is confined to, with the text of its file.
+/// Resolves a container's seccomp profile, reading its file if it has one.
 ///
 /// # Errors
-/// Where there is no such file below `folder`, or it is too long.
+/// Fails if the file does not exist under `dir` or is too large.
 pub async fn seccomp(folder: &Path, wanted: &Seccomp) -> Result<Seccomp, String> {
     match wanted {
         Seccomp::Unconfined | Seccomp::RuntimeDefault | Seccomp::Profile { .. } => Ok(wanted.clone()),
@@ -42,15 +44,15 @@ pub async fn seccomp(folder: &Path, wanted: &Seccomp) -> Result<Seccomp, String>
     }
 }
 
-/// Whether the AppArmor profiles of a pod can be enforced; the default one is loaded where the kernel lacks it.
+/// Checks that a pod's AppArmor profiles can be enforced, and loads the default profile if it is missing.
 ///
 /// # Errors
-/// Where one cannot: what the failed Pod says.
+/// Returns the reason and message of the rejected pod.
 pub async fn app_armor(pod: &Pod) -> Result<(), Verdict> {
     let (mut loaded, mut failure) = (host_facts::app_armor(), None);
     if app_armor::lacks_default(pod, loaded.as_deref()) {
         match timeout(PARSER_MAX, load(PARSER, app_armor::PROFILE)).await {
-            Ok(Ok(())) => info!("loaded the AppArmor profile that RuntimeDefault stands for"),
+            Ok(Ok(())) => info!("loaded the RuntimeDefault AppArmor profile"),
             Ok(Err(why)) => failure = Some(why),
             Err(_) => failure = Some(format!("{PARSER} took more than {PARSER_MAX:?}")),
         }
@@ -67,14 +69,14 @@ async fn load(parser: &str, profile: &str) -> Result<(), String> {
         _ => format!("{parser}: {error}"),
     })?;
     if let Some(mut input) = running.stdin.take() {
-        // One that ends early says why.
+        // If the parser exits early, its stderr has the reason.
         let _ = input.write_all(profile.as_bytes()).await;
     }
     let ended = running.wait_with_output().await.map_err(|error| format!("{parser}: {error}"))?;
     let said = String::from_utf8_lossy(&ended.stderr);
     match ended.status.success() {
         true => Ok(()),
-        false => Err(format!("{parser}: {}", said.lines().last().unwrap_or("it failed without a word"))),
+        false => Err(format!("{parser}: {}", said.lines().last().unwrap_or("failed with no output"))),
     }
 }
 
@@ -82,7 +84,7 @@ fn read(folder: &Path, file: PathBuf) -> io::Result<Box<[u8]>> {
     let mut text = Vec::new();
     beneath::open_file(folder, &file)?.take(BYTES_MAX + 1).read_to_end(&mut text)?;
     if text.len() as u64 > BYTES_MAX {
-        return Err(io::Error::other(format!("it has more than {BYTES_MAX} bytes")));
+        return Err(io::Error::other(format!("the file is larger than {BYTES_MAX} bytes")));
     }
     Ok(text.into())
 }
@@ -92,7 +94,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_profile_that_is_not_loaded_says_why() {
+    async fn reports_why_profile_cannot_be_loaded() {
         let dir = tempfile::tempdir().unwrap();
         let (parser, taken) = (dir.path().join("parser"), dir.path().join("taken"));
         let script = |text: &str| {
@@ -110,7 +112,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn profiles_are_read_from_their_folder_and_nowhere_else() {
+    async fn profiles_are_read_only_from_profile_dir() {
         let dir = tempfile::tempdir().unwrap();
         let folder = dir.path().join("seccomp");
         std::fs::create_dir_all(folder.join("profiles")).unwrap();

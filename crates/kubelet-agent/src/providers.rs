@@ -1,7 +1,8 @@
-//! Programs that know credentials for registries, as clouds have them. Main type: [`Providers`].
-//! Spec: <https://kubernetes.io/docs/tasks/administer-cluster/kubelet-credential-provider/>.
-//! Where the configuration wants it (`tokenAttributes`), a program gets a token of the ServiceAccount whose pod needs the image: see
-//! [`Asker`].
+//! Image credential provider plugins: executables that return registry credentials, typically for cloud registries.
+//!
+//! With `tokenAttributes`, a plugin receives a token of the pod's ServiceAccount; see [`PullIdentity`].
+//!
+//! See <https://kubernetes.io/docs/tasks/administer-cluster/kubelet-credential-provider/>.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,16 +25,16 @@ use identity::{Found, TokenAttributes};
 
 mod identity;
 
-/// A program has so long to answer; upstream's number.
+/// The timeout of a plugin, as upstream.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Longest answer, in bytes.
+/// Maximum response size, in bytes.
 const ANSWER_MAX: u64 = 1 << 20;
 
-/// Answers remembered; past it all are forgotten and asked for anew.
+/// Maximum number of cached responses. The cache is cleared when it is full.
 const KNOWN_MAX: usize = 1024;
 
-/// See the file's head.
+/// Runs credential provider plugins and caches their responses.
 #[derive(Debug)]
 pub struct Providers {
     folder: PathBuf,
@@ -76,18 +77,18 @@ struct Answer {
 }
 
 impl Providers {
-    /// Those of a folder, which need not be there.
+    /// Uses the plugins in `dir`, which may not exist.
     #[must_use]
     pub fn new(folder: PathBuf) -> Self {
         Self { folder, known: Mutex::default() }
     }
 
-    /// What they know for an image. One that fails knows nothing.
+    /// Returns the credentials for an image from all matching plugins. A failing plugin is skipped.
     pub async fn credentials(&self, reference: &str, asker: &Asker<'_>) -> Vec<Credentials> {
         let config = match self.config().await {
             Ok(config) => config,
             Err(error) => {
-                warn!(folder = %self.folder.display(), %error, "programs for credentials cannot be asked");
+                warn!(folder = %self.folder.display(), %error, "cannot read the credential provider configuration");
                 return Vec::new();
             }
         };
@@ -95,7 +96,7 @@ impl Providers {
         for provider in config.providers.iter().filter(|provider| provider.is_for(reference)) {
             match self.secrets(provider, reference, asker).await {
                 Ok(secrets) => found.extend(secrets.find(reference)),
-                Err(error) => warn!(program = provider.name, image = reference, %error, "no credentials were given"),
+                Err(error) => warn!(program = provider.name, image = reference, %error, "the credential provider failed"),
             }
         }
         found
@@ -133,13 +134,13 @@ impl Providers {
             question["serviceAccountToken"] = asker.token(&wanted.service_account_token_audience).await?.into();
         }
         let asked = timeout(PATIENCE, provider.ask(&self.folder, &question)).await;
-        let answer = asked.map_err(|_| io::Error::other(format!("no answer within {PATIENCE:?}")))??;
+        let answer = asked.map_err(|_| io::Error::other(format!("no response within {PATIENCE:?}")))??;
         let mut secrets = PullSecrets::default();
         secrets.add_config(json!({ "auths": answer.auth }).to_string().as_bytes()).map_err(io::Error::other)?;
         let lasts = answer.cache_duration.as_deref().unwrap_or(&provider.default_cache_duration);
         let lasts = lasts.parse::<SignedDuration>().ok().and_then(|lasts| Duration::try_from(lasts).ok());
         let place = ["Image", "Registry", "Global"].iter().position(|kind| *kind == answer.cache_key_type);
-        // What counts for one token only is of no use with the next.
+        // Do not cache credentials that are tied to one token.
         if wants_token.is_some_and(|wanted| wanted.cache_type != "ServiceAccount") {
             return Ok(secrets);
         }
@@ -154,14 +155,14 @@ impl Providers {
     }
 }
 
-/// Under which an answer is remembered: for an image, its registry, or all.
+/// Returns the cache keys for the scopes `Image`, `Registry` and `Global`.
 fn keys(program: &str, reference: &str) -> [String; 3] {
     let registry = reference.split('/').next().unwrap_or_default();
     [format!("{program} image {reference}"), format!("{program} registry {registry}"), program.to_owned()]
 }
 
 impl Provider {
-    /// Patterns are those of pull secrets.
+    /// Returns whether `matchImages` matches, using the same patterns as pull secrets.
     fn is_for(&self, reference: &str) -> bool {
         let anybody = json!({ "username": "anybody" });
         let auths: BTreeMap<&str, &Value> = self.match_images.iter().map(|one| (one.as_str(), &anybody)).collect();
@@ -176,13 +177,13 @@ impl Provider {
 
     async fn ask(&self, folder: &Path, question: &Value) -> io::Result<Answer> {
         if Path::new(&self.name).file_name().is_none_or(|name| name != self.name.as_str()) {
-            return Err(io::Error::other("its name is no file's"));
+            return Err(io::Error::other("the provider name is not a plain file name"));
         }
         let mut program = Command::new(folder.join("bin").join(&self.name));
         program.args(&self.args).envs(self.env.iter().map(|one| (&one.name, &one.value))).kill_on_drop(true);
         let mut child = program.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
         if let Some(mut stdin) = child.stdin.take() {
-            // One that does not read answers all the same.
+            // A plugin may respond without reading its input.
             let _ = stdin.write_all(question.to_string().as_bytes()).await;
         }
         let mut answer = Vec::new();
@@ -191,7 +192,7 @@ impl Provider {
         }
         let status = child.wait().await?;
         if !status.success() {
-            return Err(io::Error::other(format!("it ended with {status}")));
+            return Err(io::Error::other(format!("the provider failed with {status}")));
         }
         serde_json::from_slice(&answer).map_err(io::Error::other)
     }
@@ -213,20 +214,20 @@ mod tests {
         - { name: cloud, matchImages: ['*.cloud.test'], defaultCacheDuration: 1h, apiVersion: credentialprovider.kubelet.k8s.io/v1,\n\
         \x20   args: [get], env: [{ name: WHO, value: mesh }] }\n- { name: ../escape, matchImages: [other.test] }\n";
 
-    /// Answers with the image that it was asked for, and counts.
+    /// Echoes the requested image as the password, and counts its invocations.
     const PROGRAM: &str = r#"#!/bin/sh
 echo x >> "$(dirname "$0")/count"
 image=$(sed 's/.*"image":"\([^"]*\)".*/\1/')
 echo "{\"cacheKeyType\":\"Registry\",\"auth\":{\"*.cloud.test\":{\"username\":\"$WHO-$1\",\"password\":\"$image\"}}}"
 "#;
 
-    /// Answers with the whole question.
+    /// Echoes the whole request as the password.
     const ECHO: &str = r#"#!/bin/sh
 echo "{\"cacheKeyType\":\"Global\",\"auth\":{\"*.test\":{\"username\":\"u\",\"password\":\"$(sed 's/"//g')\"}}}"
 "#;
 
     #[tokio::test]
-    async fn a_program_gets_a_token_where_it_is_to() {
+    async fn provider_gets_token_if_configured() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("bin")).unwrap();
         let program = dir.path().join("bin/cloud");
@@ -236,7 +237,7 @@ echo "{\"cacheKeyType\":\"Global\",\"auth\":{\"*.test\":{\"username\":\"u\",\"pa
         let account = json!({ "apiVersion": "v1", "kind": "ServiceAccount",
             "metadata": { "name": "sa", "namespace": "default", "annotations": { "role": "r", "other": "o" } } });
         cluster.create(&SERVICE_ACCOUNT, "default", &account).await;
-        // A node asks for tokens of its own pods' accounts, for audiences that they name.
+        // A node can request tokens only for its own pods' accounts and the audiences that they name.
         let token = json!({ "serviceAccountToken": { "path": "t", "audience": "aud" } });
         let pod = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": "p", "namespace": "default" }, "spec": {
             "nodeName": "n1", "serviceAccountName": "sa", "automountServiceAccountToken": false,
@@ -255,28 +256,28 @@ echo "{\"cacheKeyType\":\"Global\",\"auth\":{\"*.test\":{\"username\":\"u\",\"pa
             let found = Providers::new(dir.path().to_owned()).credentials("a.test/app", &asker).await;
             found.first().map(|one| one.password.clone())
         };
-        // Nobody is to be asked without an account; without its token there is no question either.
+        // The provider is not called without a service account or a token.
         let required = "serviceAccountTokenAudience: aud, cacheType: ServiceAccount, requireServiceAccount: true";
         assert_eq!(ask(required, "").await, None);
         assert_eq!(ask(&format!("{required}, requiredServiceAccountAnnotationKeys: [none]"), "sa").await, None);
         let told =
-            ask(&format!("{required}, requiredServiceAccountAnnotationKeys: [role]"), "sa").await.expect("it is asked");
+            ask(&format!("{required}, requiredServiceAccountAnnotationKeys: [role]"), "sa").await.expect("the provider is called");
         assert!(
             told.contains("serviceAccountToken:ey") && told.contains("serviceAccountAnnotations:{role:r}"),
             "{told}"
         );
         let optional = "serviceAccountTokenAudience: aud, cacheType: Token, requireServiceAccount: false";
-        let bare = ask(optional, "").await.expect("it is asked");
+        let bare = ask(optional, "").await.expect("the provider is called");
         assert!(bare.contains("a.test/app") && !bare.contains("serviceAccount"), "{bare}");
     }
 
     #[tokio::test]
-    async fn a_program_is_asked_once_for_its_registries() {
+    async fn provider_response_is_cached_per_registry() {
         let dir = tempfile::tempdir().unwrap();
         let (providers, cluster, pod) =
             (Providers::new(dir.path().to_owned()), Cluster::start().await, PodRef::default());
         let asker = Asker { api: &cluster.here(), pod: &pod, service_account: "" };
-        assert!(providers.credentials("a.cloud.test/app:1", &asker).await.is_empty(), "there are none");
+        assert!(providers.credentials("a.cloud.test/app:1", &asker).await.is_empty(), "no providers are configured");
         fs::create_dir(dir.path().join("bin")).unwrap();
         fs::write(dir.path().join("config.yaml"), CONFIG).unwrap();
         let program = dir.path().join("bin/cloud");

@@ -1,9 +1,10 @@
-//! How the images of this node came here, so that one that was pulled with credentials is lent to no pod that has not shown them.
-//! Main type: [`Pulled`], a sealed file.
+//! Records how each image reached this node, so that an image pulled with credentials is used only by pods that present
+//! them. The records are stored in an encrypted file.
 //!
-//! Spec: KEP-2535, <https://kubernetes.io/docs/concepts/containers/images/#ensureimagepullcredentialverification>, with the default
-//! policy `NeverVerifyPreloadedImages`: what was imported is everybody's. Left out: credentials told by their Secret's name; one that
-//! changed is shown to the registry once more.
+//! Implements KEP-2535 with the default policy `NeverVerifyPreloadedImages`, so any pod may use an imported image.
+//! Credentials are not tracked by Secret name, so changed credentials are verified with the registry again.
+//!
+//! See <https://kubernetes.io/docs/concepts/containers/images/#ensureimagepullcredentialverification>.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -24,35 +25,35 @@ use tracing::warn;
 
 use super::{history, references};
 
-/// What the sealed bytes are, for the seal.
+/// The AEAD context of the file.
 const CONTEXT: &str = "node/pulled/1";
 
 /// Name of the file in the data directory.
 pub const NAME: &str = "pulled.sealed";
 
-/// Largest file read, in bytes: tens of thousands of images.
+/// Maximum file size in bytes, enough for tens of thousands of images.
 const FILE_LIMIT: u64 = 16 << 20;
 
-/// Credentials remembered for one image; with more, the one that sorts first is shown to the registry once more.
+/// Maximum credentials recorded per image. Beyond it, the first in sort order is dropped and must be verified again.
 const CREDENTIALS_MAX: usize = 64;
 
-/// How an image came that everybody may have.
+/// The source of an image that any pod may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Standing {
-    /// An operator brought it.
+    /// An operator imported it.
     Imported,
-    /// A registry gave it to nobody in particular.
+    /// It was pulled from a registry anonymously.
     Public,
 }
 
-/// Other nodes, which may have an image.
+/// Fetches images from other nodes.
 pub trait FetchImage: Send + Sync + 'static {
-    /// Brings an image that came there in this way; `None` where nobody has it, or gives it.
+    /// Fetches an image with the given source from a peer. Returns `None` if no peer provides it.
     fn fetch<'a>(&'a self, reference: &'a str, standing: Standing) -> BoxFuture<'a, Option<runtime::Image>>;
 }
 
-/// How images came. What is not in it was imported.
+/// The pull records of this node's images. An image without a record counts as imported.
 pub struct Pulled {
     path: PathBuf,
     key: SealKey,
@@ -63,16 +64,16 @@ pub struct Pulled {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Known {
-    /// What was written before cannot be read: nothing that is here is lent unseen.
+    /// Whether the earlier records were unreadable. If so, every image without a record must be verified.
     #[serde(skip)]
     is_lost: bool,
-    /// Repositories that are being pulled from with credentials. A crash in between leaves one behind.
+    /// Repositories with an authenticated pull in progress. An entry remains after a crash.
     under_way: BTreeSet<String>,
-    /// By digest, then by repository.
+    /// Records by digest, then by repository.
     images: BTreeMap<String, BTreeMap<String, Origin>>,
 }
 
-/// Who could pull an image.
+/// The identities that have pulled an image.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Origin {
@@ -84,40 +85,40 @@ struct Origin {
 
 impl std::fmt::Debug for Pulled {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Pulled").field("path", &self.path).finish_non_exhaustive()
+        f.debug_struct("PullRecords").field("path", &self.path).finish_non_exhaustive()
     }
 }
 
 impl Pulled {
-    /// Reads what was written before.
+    /// Loads the records from `path`.
     pub fn open(path: PathBuf, key: SealKey) -> Self {
         let known = read(&path, &key).unwrap_or_else(|error| {
-            warn!(path = %path.display(), %error, "how images came here cannot be read; each is asked for anew");
+            warn!(path = %path.display(), %error, "cannot read the image pull records; every image will be verified with its registry again");
             Known { is_lost: true, ..Known::default() }
         });
         Self { path, key, known: Mutex::new(known), import: Notify::new() }
     }
 
-    /// A pull with credentials begins. Blocks.
+    /// Records the start of an authenticated pull. Blocking.
     ///
     /// # Errors
-    /// What the disk says; then it must not begin.
+    /// Returns the I/O error, in which case the pull must not start.
     pub fn begins(&self, reference: &str) -> io::Result<()> {
         self.change(|known| known.under_way.insert(short(reference).to_owned()))
     }
 
-    /// It has failed. Blocks.
+    /// Records that a pull failed. Blocking.
     ///
     /// # Errors
-    /// What the disk says.
+    /// Returns the I/O error.
     pub fn failed(&self, reference: &str) -> io::Result<()> {
         self.change(|known| known.under_way.remove(short(reference)))
     }
 
-    /// An image came, asked for as somebody or by nobody. Blocks.
+    /// Records a successful pull with the given credentials, or an anonymous one. Blocking.
     ///
     /// # Errors
-    /// What the disk says.
+    /// Returns the I/O error.
     pub fn came(&self, reference: &str, image: &Image, who: Option<&Credentials>) -> io::Result<()> {
         self.change(|known| {
             let begun = known.under_way.remove(short(reference));
@@ -134,10 +135,10 @@ impl Pulled {
         })
     }
 
-    /// An operator brought an image: it is everybody's, however its content came before. Blocks.
+    /// Records an import. Any pod may then use the image, even if it was pulled with credentials before. Blocking.
     ///
     /// # Errors
-    /// What the disk says.
+    /// Returns the I/O error.
     pub fn imported(&self, reference: &str, digest: &str) -> io::Result<()> {
         self.change(|known| {
             if !known.is_lost && !known.images.contains_key(digest) {
@@ -151,12 +152,12 @@ impl Pulled {
         Ok(())
     }
 
-    /// Until the next image is imported; at once where one was since the last time. For one who waits.
+    /// Waits for the next import, or returns immediately if there was one since the last call. Supports one waiter.
     pub async fn next_import(&self) {
         self.import.notified().await;
     }
 
-    /// Whether an image that is here may be used by who has these credentials.
+    /// Returns whether a pod with the given credentials may use a local image.
     pub fn is_lent(&self, reference: &str, image: &Image, has: &[Credentials]) -> bool {
         let known = self.known.lock();
         let Some(names) = known.images.get(&image.digest) else {
@@ -168,7 +169,7 @@ impl Pulled {
         })
     }
 
-    /// How an image came, by its full reference and digest; `None` where it is not everybody's.
+    /// Returns an image's source by full reference and digest, or `None` if it requires credentials.
     pub fn standing(&self, reference: &str, digest: &str) -> Option<Standing> {
         let known = self.known.lock();
         match known.images.get(digest) {
@@ -181,14 +182,14 @@ impl Pulled {
         }
     }
 
-    /// Whether a registry gave an image, and nobody brought it by hand: it can be had again.
+    /// Returns whether an image came from a registry and was never imported, so that it can be pulled again.
     pub fn comes_back(&self, reference: &str, digest: &str) -> bool {
         let known = self.known.lock();
         let origin = known.images.get(digest).and_then(|names| names.get(repository(reference)));
         origin.is_some_and(|origin| !origin.imported)
     }
 
-    /// Marks the images that a pod may not use as they are.
+    /// Marks the images that a pod may not use without pulling them.
     pub fn withhold(&self, pod: &Pod, known: &References, images: &mut BTreeMap<String, Image>) {
         let secrets = shown(pod, known);
         for (reference, image) in images {
@@ -207,19 +208,19 @@ impl Pulled {
     }
 }
 
-/// The pull secrets of a pod that are known now.
+/// Returns the pod's pull secrets that are currently cached.
 fn shown(pod: &Pod, known: &References) -> PullSecrets {
     let mut secrets = PullSecrets::default();
     for name in &pod.spec.image_pull_secrets {
         if let Reference::Found(secret) = known.secret(&name.name) {
-            // The pull tells what is wrong with it.
+            // The pull reports an invalid Secret.
             let _ = references::add(&mut secrets, secret);
         }
     }
     secrets
 }
 
-/// The repository, in one of the forms that people and the runtime write.
+/// Returns the repository without the `docker.io/` and `library/` prefixes.
 fn short(reference: &str) -> &str {
     let name = repository(reference);
     let name = name.strip_prefix("docker.io/").unwrap_or(name);
@@ -256,13 +257,13 @@ mod tests {
     }
 
     #[test]
-    fn an_image_is_lent_to_who_could_pull_it() {
+    fn image_is_usable_only_with_recorded_credentials() {
         let dir = tempfile::tempdir().unwrap();
         let open = || Pulled::open(dir.path().join(NAME), SealKey::from_bytes([1; 32]));
         let (private, public, imported) = (image("private", "d1"), image("public", "d2"), image("imported", "d3"));
         let pulled = open();
         pulled.begins("reg.test/private:1").unwrap();
-        assert!(!open().is_lent("reg.test/private:1", &private, &[who("a")]), "a crash lends nothing");
+        assert!(!open().is_lent("reg.test/private:1", &private, &[who("a")]), "an interrupted pull grants no access");
         pulled.came("reg.test/private:1", &private, Some(&who("a"))).unwrap();
         pulled.came("reg.test/public:1", &public, None).unwrap();
         for pulled in [pulled, open()] {
@@ -281,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_everybody_could_have_is_told_of() {
+    fn only_unrestricted_images_have_a_source() {
         let dir = tempfile::tempdir().unwrap();
         let pulled = Pulled::open(dir.path().join(NAME), SealKey::from_bytes([1; 32]));
         pulled.came("a", &image("private", "d1"), Some(&who("a"))).unwrap();
@@ -304,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_lends_nothing() {
+    fn unreadable_records_grant_no_access() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(NAME), "x").unwrap();
         let pulled = Pulled::open(dir.path().join(NAME), SealKey::from_bytes([1; 32]));

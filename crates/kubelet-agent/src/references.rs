@@ -1,6 +1,5 @@
-//! What pods of this node refer to (ConfigMaps, Secrets, claims and their volumes), each followed while a pod uses it, and
-//! Services.
-//! Main type: [`Watched`].
+//! A watch-based cache of the objects that this node's pods reference: ConfigMaps, Secrets, claims, PersistentVolumes
+//! and Services. Each object is watched while a pod uses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -26,10 +25,10 @@ use super::store::PodStore;
 use node_api::{Api, Informer};
 use supervisor::Handle;
 
-/// What a pod may refer to: kind, namespace, name, and the pod where it is followed for that pod alone.
+/// A watched object's resource, namespace and name, and the pod's UID if the watch is for that pod alone.
 type Name = (&'static str, String, String, Uid);
 
-/// One object that is followed.
+/// The watch of one object.
 struct Followed {
     informer: Informer,
     users: Arc<Mutex<BTreeSet<Uid>>>,
@@ -42,14 +41,14 @@ impl Drop for Followed {
     }
 }
 
-/// Objects that pods refer to.
+/// Caches the objects that pods reference.
 pub struct Watched {
     api: Api,
     services: Informer,
     last_known: Arc<PodStore>,
-    /// Pods from before this process: what they refer to may be as it was then.
+    /// Pods from before this process started, which may use checkpointed objects.
     old: BTreeSet<Uid>,
-    /// Something became known or changed.
+    /// Notified when an object is first fetched or changes.
     changed: Arc<Notify>,
     followed: Mutex<BTreeMap<Name, Followed>>,
     handle: Arc<OnceLock<Handle<Uid>>>,
@@ -57,12 +56,12 @@ pub struct Watched {
 
 impl std::fmt::Debug for Watched {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Watched").field("followed", &self.followed.lock().len()).finish_non_exhaustive()
+        f.debug_struct("ReferenceCache").field("followed", &self.followed.lock().len()).finish_non_exhaustive()
     }
 }
 
 impl Watched {
-    /// Nothing is followed yet but Services.
+    /// Creates a cache that initially watches only Services.
     pub fn new(api: Api, services: Informer, last_known: Arc<PodStore>) -> Self {
         let old = last_known.uids().into_iter().collect();
         Self {
@@ -76,13 +75,13 @@ impl Watched {
         }
     }
 
-    /// Whom to wake when an object changes.
+    /// Sets the handle that syncs pods when an object changes.
     pub fn wake_by(&self, handle: Handle<Uid>) {
-        // Set once, at the start.
+        // This is called only once, at startup.
         let _ = self.handle.set(handle);
     }
 
-    /// What is known of the objects that a pod refers to; from now on they are followed.
+    /// Returns the current state of the objects that a pod references, and starts watching them.
     pub fn of(&self, pod: &Pod) -> References {
         let (needs, namespace) = (volume::references(pod), &pod.metadata.namespace);
         let mut used = BTreeSet::new();
@@ -103,7 +102,7 @@ impl Watched {
         References { config_maps, secrets, claims, volumes, services: self.services_of(pod) }
     }
 
-    /// A pod is gone: what only it used is followed no longer.
+    /// Stops the watches that only this pod used.
     pub fn release(&self, uid: &str) {
         self.followed.lock().retain(|_, followed| {
             let mut users = followed.users.lock();
@@ -112,12 +111,12 @@ impl Watched {
         });
     }
 
-    /// All Services of the cluster, as proxies see them.
+    /// Returns the informer for all Services in the cluster.
     pub fn services(&self) -> &Informer {
         &self.services
     }
 
-    /// All that these pods, which are the node's, need to start, as it is now known.
+    /// Returns all cached objects that the node's `pods` need in order to start.
     pub fn objects(&self, pods: &[Arc<Value>]) -> Vec<Arc<Value>> {
         let services = self.services_in(&pods.iter().map(|pod| meta::namespace(pod)).collect());
         let followed = self.followed.lock();
@@ -125,19 +124,20 @@ impl Watched {
         objects.chain(services).collect()
     }
 
-    /// Returns when something has become known or changed since.
+    /// Waits until an object has been fetched or changed since the last call.
     pub async fn changed(&self) {
         self.changed.notified().await;
     }
 
-    /// Only the Services of the last known pods were written down: a pod that came from the API since waits until all have.
+    /// Returns a pod's Services. The checkpoint has only those of checkpointed pods, so a newer pod waits for the
+    /// informer to sync.
     fn services_of(&self, pod: &Pod) -> Option<Vec<Arc<Value>>> {
         let cannot_wait = self.old.contains(&pod.metadata.uid) || pod.metadata.resource_version.is_empty();
         let are_known = self.services.synced() || (cannot_wait && self.last_known.is_loaded());
         are_known.then(|| self.services_in(&BTreeSet::from([&*pod.metadata.namespace])))
     }
 
-    /// What pods of these namespaces have variables for: their Services, and the API's.
+    /// Returns the Services in these namespaces, plus `default/kubernetes`.
     fn services_in(&self, namespaces: &BTreeSet<&str>) -> Vec<Arc<Value>> {
         let (home, name) = ("default", "kubernetes");
         if self.services.synced() {
@@ -149,8 +149,8 @@ impl Watched {
         known.filter(|service| namespaces.contains(meta::namespace(service)) || is_api(service)).collect()
     }
 
-    /// A claim of the same name may be another one by the time the next pod comes: what a pod is to keep its data in is
-    /// looked up for it alone.
+    /// Returns the watch key. Claims and volumes are watched per pod, because a name may refer to a different claim by
+    /// the time the next pod arrives.
     fn key(&self, kind: &Kind, namespace: &str, name: &str, uid: &str) -> Name {
         let shared = ![PERSISTENT_VOLUME_CLAIM.plural, PERSISTENT_VOLUME.plural].contains(&kind.plural);
         let pod = if shared { String::new() } else { uid.to_owned() };
@@ -173,7 +173,8 @@ impl Watched {
         }
     }
 
-    /// What is followed for one pod is no older than the pod: its claims were bound before it was.
+    /// Starts a watch. A per-pod watch is at least as fresh as the pod, whose claims were bound before it was
+    /// scheduled.
     fn follow(&self, kind: &'static Kind, (_, namespace, name, own): &Name, pod: &Pod) -> Followed {
         let selector = format!("metadata.name={name}");
         let since = pod.metadata.resource_version.parse().ok().filter(|_| !own.is_empty());
@@ -185,7 +186,8 @@ impl Watched {
         Followed { informer, users, task }
     }
 
-    /// A pod's spec never changes in this, but for ephemeral containers that come; a smaller need is a new pod of the uid's owner.
+    /// Removes a pod from the watches that it no longer uses. Its references rarely change, except when ephemeral
+    /// containers are added.
     fn drop_unused(&self, uid: &str, used: &BTreeSet<Name>) {
         self.followed.lock().retain(|name, followed| {
             let mut users = followed.users.lock();
@@ -196,21 +198,21 @@ impl Watched {
         });
     }
 
-    /// What these Secrets hold for the registry of an image, the most specific first.
+    /// Returns the credentials in these Secrets that match an image, most specific first.
     pub async fn credentials(&self, namespace: &str, secrets: &[String], reference: &str) -> Vec<Credentials> {
         let mut known = PullSecrets::default();
         for name in secrets {
-            // As upstream: a pull goes on without a Secret that is not there or cannot be read.
+            // As upstream, the pull proceeds without a Secret that is missing or unreadable.
             let Ok(secret) = self.api.get(&SECRET, namespace, name).await else { continue };
             if let Err(error) = add(&mut known, &secret) {
-                warn!(namespace, secret = name, error, "a pull secret cannot be used");
+                warn!(namespace, secret = name, error, "invalid image pull secret");
             }
         }
         known.find(reference)
     }
 }
 
-/// The volumes that claims are bound to.
+/// Returns the names of the volumes that claims are bound to.
 fn bound_to(claims: &BTreeMap<String, Reference>) -> BTreeSet<String> {
     let name = |claim: &Reference| match claim {
         Reference::Found(claim) => Some(text(claim, "/spec/volumeName").to_owned()).filter(|name| !name.is_empty()),
@@ -219,10 +221,10 @@ fn bound_to(claims: &BTreeMap<String, Reference>) -> BTreeSet<String> {
     claims.values().filter_map(name).collect()
 }
 
-/// Adds what a pull secret holds, which is never told.
+/// Adds the credentials from a pull secret. Errors never include its contents.
 ///
 /// # Errors
-/// Where it is none.
+/// Fails if the Secret is not a valid pull secret.
 pub fn add(known: &mut PullSecrets, secret: &Value) -> Result<(), String> {
     let decode = |key: &str| {
         let encoded = text(secret, &format!("/data/{key}"));
@@ -235,7 +237,7 @@ pub fn add(known: &mut PullSecrets, secret: &Value) -> Result<(), String> {
     added.map_err(|error| error.to_string())
 }
 
-/// Wakes the users of an object when it is known, and whenever it changes.
+/// Syncs an object's pods when it is first fetched and whenever it changes.
 async fn tell(
     informer: Informer,
     users: Arc<Mutex<BTreeSet<Uid>>>,

@@ -1,7 +1,10 @@
-//! Keeps the machine from going down until its pods have ended. Main function: [`follow`].
-//! Which pods end when is decided by [`kubelet::shutdown`]. Spec: <https://systemd.io/INHIBITOR_LOCKS/>.
+//! Graceful node shutdown: holds a systemd inhibitor lock until the pods have terminated. `kubelet-core` decides their
+//! order.
 //!
-//! Where nobody has logind's name, as in a container, nothing happens. A `mesh` that ends lets the machine go and leaves pods alone.
+//! Without logind, as in a container, this does nothing. If `mesh` exits, the lock is released and the pods keep
+//! running.
+//!
+//! See <https://systemd.io/INHIBITOR_LOCKS/>.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -20,39 +23,40 @@ use zbus::{Connection, OwnedFd, fdo};
 use super::context::{KubeletContext, Membership};
 use super::{Uid, history};
 
-/// Pause before the machine's bus is asked again.
+/// The delay before reconnecting to the system bus.
 const RETRY: Duration = Duration::from_secs(30);
 
-/// The API is to know how pods ended, but where all machines go down at once nobody is left to take it.
+/// How long to wait for the final pod statuses to be written. If all nodes shut down at once, no API server accepts
+/// them.
 const TELL_MAX: Duration = Duration::from_secs(5);
 
-/// Where logind is told how long it may be kept waiting; gone after the next start. The last file by name counts, and Debian's
-/// `unattended-upgrades` has one.
+/// The drop-in that raises logind's maximum delay. It disappears at the next boot. The last file by name wins, and
+/// Debian's `unattended-upgrades` installs one too.
 pub const OVERRIDE: &str = "/run/systemd/logind.conf.d/zz-mesh.conf";
 
-/// Has a service of systemd read its settings again.
+/// Makes a systemd service reload its configuration.
 const SIGHUP: i32 = 1;
 
-/// logind. Spec: <https://www.freedesktop.org/software/systemd/man/latest/org.freedesktop.login1.html>.
+/// The logind D-Bus API. See <https://www.freedesktop.org/software/systemd/man/latest/org.freedesktop.login1.html>.
 #[zbus::proxy(
     interface = "org.freedesktop.login1.Manager",
     default_service = "org.freedesktop.login1",
     default_path = "/org/freedesktop/login1"
 )]
 trait Logind {
-    /// Whoever holds the answer keeps the machine waiting.
+    /// Takes an inhibitor lock, which is held until the file descriptor is closed.
     async fn inhibit(&self, what: &str, who: &str, why: &str, mode: &str) -> zbus::Result<OwnedFd>;
 
-    /// The longest time that it waits, in microseconds.
+    /// The maximum delay, in microseconds.
     #[zbus(property(emits_changed_signal = "false"), name = "InhibitDelayMaxUSec")]
     fn longest_delay(&self) -> zbus::Result<u64>;
 
-    /// The machine goes down, or does not after all.
+    /// Emitted when a shutdown starts or is cancelled.
     #[zbus(signal)]
     fn prepare_for_shutdown(&self, start: bool) -> zbus::Result<()>;
 }
 
-/// systemd itself.
+/// The systemd D-Bus API.
 #[zbus::proxy(
     interface = "org.freedesktop.systemd1.Manager",
     default_service = "org.freedesktop.systemd1",
@@ -63,17 +67,17 @@ trait Systemd {
     async fn kill_unit(&self, name: &str, whom: &str, signal: i32) -> zbus::Result<()>;
 }
 
-/// Why nobody keeps the machine waiting.
+/// The reason why the inhibitor lock cannot be held.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error(transparent)]
     Bus(#[from] zbus::Error),
-    #[error("the machine's bus has gone away")]
+    #[error("the system bus connection was closed")]
     Closed,
 }
 
 impl Error {
-    /// Whether this machine has no logind.
+    /// Returns whether the error means that the host has no logind.
     fn is_absence(&self) -> bool {
         match self {
             Self::Bus(zbus::Error::Connection(..)) => true,
@@ -85,7 +89,7 @@ impl Error {
     }
 }
 
-/// Watches for the machine's end while there is a time set for it, until dropped.
+/// Watches for a shutdown while a grace period is configured, until dropped.
 pub async fn follow(kubelet: Arc<KubeletContext>) {
     let mut membership = kubelet.membership.clone();
     loop {
@@ -104,7 +108,7 @@ fn periods(known: &Option<Arc<Membership>>) -> Periods {
     Config::read(&text).0.shutdown
 }
 
-/// Holds the machine back whenever that can be done; tells once why it cannot.
+/// Holds the inhibitor lock whenever possible, and logs each distinct failure once.
 async fn keep(kubelet: &KubeletContext, wanted: &Periods) {
     let mut told = String::new();
     loop {
@@ -114,23 +118,23 @@ async fn keep(kubelet: &KubeletContext, wanted: &Periods) {
         };
         let why = error.to_string();
         if error.is_absence() {
-            debug!(%error, "no logind: pods end with the machine");
+            debug!(%error, "logind is not available; graceful node shutdown is disabled");
         } else if told != why {
-            warn!(%error, "pods would not be given time when the machine goes down, trying on");
+            warn!(%error, "cannot set up graceful node shutdown; retrying");
             told = why;
         }
         sleep(RETRY).await;
     }
 }
 
-/// Holds the machine back and ends its pods when it is to go down. Returns when that can be done no longer.
+/// Holds the lock and terminates the pods on shutdown. Returns only on failure.
 pub(crate) async fn watch(kubelet: &KubeletContext, bus: &Connection, wanted: &Periods) -> Error {
     let watched = async {
         let logind = LogindProxy::new(bus).await?;
         let periods = wanted.within(lengthen(bus, &logind, wanted.total()).await?);
         let mut news = logind.receive_prepare_for_shutdown().await?;
         let mut lock = Some(hold(&logind).await?);
-        info!(within = ?periods.total(), "pods are given time when the machine goes down");
+        info!(within = ?periods.total(), "graceful node shutdown is enabled");
         while let Some(told) = news.next().await {
             let goes_down = told.args()?.start;
             let what = if goes_down { "event" } else { "cancellation" };
@@ -139,7 +143,7 @@ pub(crate) async fn watch(kubelet: &KubeletContext, bus: &Connection, wanted: &P
             kubelet.shutting_down.send_replace(goes_down);
             if goes_down {
                 end(kubelet, &periods).await;
-                // Dropped: the machine goes on.
+                // Dropping the lock lets the shutdown proceed.
                 lock = None;
             } else if lock.is_none() {
                 lock = Some(hold(&logind).await?);
@@ -152,10 +156,10 @@ pub(crate) async fn watch(kubelet: &KubeletContext, bus: &Connection, wanted: &P
 }
 
 async fn hold(logind: &LogindProxy<'_>) -> zbus::Result<OwnedFd> {
-    logind.inhibit("shutdown", "mesh", "Pods are given time to end", "delay").await
+    logind.inhibit("shutdown", "mesh", "Mesh needs time to terminate pods", "delay").await
 }
 
-/// Has logind wait for so long, if it does not yet. Says how long it does.
+/// Raises logind's maximum delay to `desired` if it is lower. Returns the resulting delay.
 async fn lengthen(bus: &Connection, logind: &LogindProxy<'_>, wanted: Duration) -> Result<Duration, Error> {
     let before = longest(logind).await?;
     if before >= wanted {
@@ -170,7 +174,7 @@ async fn lengthen(bus: &Connection, logind: &LogindProxy<'_>, wanted: Duration) 
     let after = longest(logind).await?;
     if after < wanted {
         let why = told.err().unwrap_or_default();
-        warn!(?wanted, waits = ?after, why, "logind waits for a shorter time than pods are to have: each has less of it");
+        warn!(?wanted, waits = ?after, why, "logind's maximum delay is shorter than the shutdown grace period; shortening the pods' grace periods");
     }
     Ok(after)
 }
@@ -184,11 +188,11 @@ fn write(path: &Path, wanted: Duration) -> io::Result<()> {
     history::write(path, format!("[Login]\nInhibitDelayMaxSec={}\n", wanted.as_secs()).as_bytes())
 }
 
-/// Ends all pods, one lot after the other.
+/// Terminates all pods, one priority group at a time.
 async fn end(kubelet: &KubeletContext, periods: &Periods) {
     for Lot { within, pods } in periods.lots(&kubelet.running()) {
         let uids: BTreeSet<Uid> = pods.iter().map(|one| one.uid.clone()).collect();
-        info!(pods = uids.len(), ?within, "pods end: the machine goes down");
+        info!(pods = uids.len(), ?within, "terminating pods for node shutdown");
         let named = |one: Eviction| (one.uid.clone(), one);
         kubelet.evictions.lock().extend(pods.into_iter().map(named));
         uids.iter().for_each(|uid| kubelet.wake(uid));
@@ -199,16 +203,16 @@ async fn end(kubelet: &KubeletContext, periods: &Periods) {
         };
         match timeout(within, ended).await {
             Ok(true) => {}
-            Ok(false) => warn!("nobody took how pods ended"),
-            Err(_) => warn!(?within, "pods have not ended in their time"),
+            Ok(false) => warn!("the final pod statuses were not written before shutdown"),
+            Err(_) => warn!(?within, "pods did not terminate within the shutdown grace period"),
         }
     }
 }
 
-/// Until this holds of pods.
+/// Waits until `holds` is true, checking after every pod sync.
 async fn wait(kubelet: &KubeletContext, holds: impl Fn() -> bool) {
     loop {
-        // Made first: nothing that comes after the look is missed.
+        // Subscribe before checking, so that no notification is missed.
         let planned = kubelet.planned.notified();
         if holds() {
             return;
@@ -217,7 +221,7 @@ async fn wait(kubelet: &KubeletContext, holds: impl Fn() -> bool) {
     }
 }
 
-/// Whether anything of a pod runs, is attached or mounted.
+/// Returns whether a pod still has a running container, a network attachment or a CSI volume.
 fn is_here(kubelet: &KubeletContext, uid: &Uid) -> bool {
     let mut observed = Observed::default();
     kubelet.cache.of(uid, &mut observed);

@@ -1,4 +1,4 @@
-//! Starts a node's kubelet and wires its parts. Main function: [`start`].
+//! Starts a node's kubelet and connects its components.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -37,50 +37,51 @@ use super::store::{self, PodStore};
 use super::users::UserRanges;
 use super::{Kubelet, RULES, Uid, csi, feed, files, plugins, pod_resources, shutdown};
 
-/// Pause before the network is opened again after it could not be.
+/// The retry delay after the pod network fails to open.
 const NETWORK_PAUSE: Duration = Duration::from_secs(5);
 
-/// Most processes of a container: one container must not take the machine's last process id.
+/// The PID limit per container, so that one container cannot exhaust the host's PIDs.
 const PIDS_MAX: i64 = 32_768;
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
-/// What systemd-resolved tells of the servers that it asks itself.
+/// The file in which systemd-resolved lists its upstream servers.
 const BEHIND_STUB: &str = "/run/systemd/resolve/resolv.conf";
 
-/// What a kubelet is given by its node.
+/// The parameters for starting a kubelet.
 pub struct Setup {
     /// The node's name.
     pub name: String,
-    /// Where others reach it.
+    /// The node's IP addresses.
     pub addresses: Vec<IpAddr>,
-    /// What outlives a reboot; an absolute path.
+    /// The absolute path of the data directory, which survives reboots.
     pub data_dir: PathBuf,
-    /// What a reboot ends; an absolute path.
+    /// The absolute path of the runtime state directory, which a reboot clears.
     pub state_dir: PathBuf,
-    /// Where logs are collected; an absolute path.
+    /// The absolute path where log collectors look.
     pub logs: PathBuf,
-    /// Programs that know credentials for registries; an absolute path.
+    /// The absolute path of the credential provider directory.
     pub providers: PathBuf,
-    /// Files in it are pods; an absolute path.
+    /// The absolute path of the static pod manifest directory.
     pub static_pods: PathBuf,
-    /// Where plugins register that offer devices; an absolute path. The folder around it is the kubelet's, where drivers of storage look.
+    /// The absolute path where device plugins register. Its parent is the kubelet root directory, which CSI drivers
+    /// use.
     pub device_plugins: PathBuf,
-    /// Where its own endpoint listens, if it does.
+    /// The port of the kubelet API, if it is served.
     pub port: Option<u16>,
-    /// Seals what is written down of pods.
+    /// The key that encrypts the pod checkpoint.
     pub disk_key: [u8; 32],
-    /// The API, as this node.
+    /// An API client with this node's identity.
     pub api: Api,
-    /// Who runs containers.
+    /// The container runtime.
     pub runtime: Arc<dyn ContainerRuntime>,
-    /// Who attaches pods; none opens this machine's own network once the node's ranges are known.
+    /// The pod network. With `None`, the host's pod network is opened once the node's CIDRs are known.
     pub network: Option<Arc<dyn Network>>,
-    /// How images came.
+    /// The image pull records.
     pub pulled: Arc<Pulled>,
-    /// Other nodes' images.
+    /// Fetches images from other nodes.
     pub peer_images: Arc<dyn FetchImage>,
-    /// What the cluster says of this node and to all kubelets; none until it is known.
+    /// This node's membership and the cluster-wide settings. `None` until they are known.
     pub membership: watch::Receiver<Option<Arc<Membership>>>,
 }
 
@@ -93,18 +94,18 @@ impl std::fmt::Debug for Setup {
 /// A running kubelet.
 #[derive(Debug)]
 pub struct Running {
-    /// What its parts share.
+    /// The shared state.
     pub context: Arc<KubeletContext>,
-    /// Its pods.
+    /// Queues pod syncs.
     pub pods: Handle<Uid>,
-    /// Its Node object.
+    /// Queues Node status updates.
     pub node: Handle<()>,
-    /// What pods use.
+    /// Queues runs of the eviction manager.
     pub evictor: Handle<()>,
 }
 
 impl Running {
-    /// Ends its parts; what runs in containers goes on.
+    /// Stops the kubelet's components. Containers keep running.
     pub async fn stop(&self) {
         self.evictor.stop().await;
         self.pods.stop().await;
@@ -112,14 +113,14 @@ impl Running {
     }
 }
 
-/// Starts a kubelet; its parts end with `tasks` and the system.
+/// Starts a kubelet. Its components stop with `tasks` and `system`.
 pub fn start(system: &ActorSystem, setup: Setup, tasks: &mut JoinSet<()>) -> Running {
     let (state_dir, static_pods) = (setup.state_dir.clone(), setup.static_pods.clone());
     let folder = setup.device_plugins.parent().unwrap_or(&setup.device_plugins).to_owned();
     let kubelet = Arc::new(kubelet_context(setup));
     let made = kubelet.clone();
     let pods = system.host(RULES, move || Kubelet::new(made.clone()));
-    // Nobody else has it yet.
+    // This cannot fail, because nothing else has set the handle yet.
     let _ = kubelet.handle.set(pods.clone());
     kubelet.references.wake_by(pods.clone());
     let (registered, registration) = watch::channel(None);
@@ -210,7 +211,8 @@ fn facts(setup: &Setup, places: &Places) -> NodeFacts {
     }
 }
 
-/// Where this machine asks for names. A stub on a loopback address is no use in pods: behind it are the servers that it asks.
+/// Returns the host's resolver configuration. A loopback stub resolver is unreachable from pods, so its upstream
+/// servers are used instead.
 fn resolv_conf(read: impl Fn(&str) -> String) -> String {
     let own = read(RESOLV_CONF);
     let servers = own.lines().filter_map(|line| line.trim().strip_prefix("nameserver"));
@@ -220,7 +222,8 @@ fn resolv_conf(read: impl Fn(&str) -> String) -> String {
     if behind.is_empty() { own } else { behind }
 }
 
-/// Takes over what the replicated membership says of this node, and opens the network once its ranges are known. More may follow.
+/// Applies membership changes for this node. Opens the pod network once its CIDRs are known, and adds CIDRs that appear
+/// later.
 async fn follow_membership(
     state_dir: PathBuf,
     kubelet: Arc<KubeletContext>,
@@ -263,18 +266,18 @@ fn note_cluster(kubelet: &KubeletContext, cluster: &Membership) {
     }
     let moved = std::mem::replace(&mut changed.addresses, addresses) != changed.addresses;
     if changed.config != config {
-        info!(?config, "the settings of all kubelets are others now");
+        info!(?config, "the kubelet configuration changed");
         changed.config = config;
     }
     *facts = Arc::new(changed);
     drop(facts);
     if moved {
-        // Their status has the node's address as `hostIP`, and as `podIP` with host networking.
+        // Pod statuses contain the node's address as `hostIP`, and as `podIP` with host networking.
         kubelet.pods.list().iter().for_each(|pod| kubelet.wake(api::meta::uid(pod)));
     }
     for why in wrong {
         let message = format!("ConfigMap kube-system/{}: {why}", config::NAME);
-        warn!(message, "a setting of all kubelets is not used");
+        warn!(message, "ignoring an invalid kubelet setting");
         kubelet.recorder.node(&kubelet.name, "Warning", "InvalidKubeletConfig", &message);
     }
 }
@@ -284,13 +287,13 @@ fn set_congestion(network: &PodNetwork, kubelet: &KubeletContext) {
     let congestion = Congestion { control: kubelet.facts().config.congestion.clone(), within };
     if let (Err(error), Some(control)) = (network.set_congestion(&congestion), &congestion.control) {
         let message =
-            format!("podCongestionControl: the kernel refuses {control} ({error}), so pods have this machine's own");
-        warn!(message, "a setting of all kubelets is not used");
+            format!("podCongestionControl: the kernel rejected {control} ({error}); pods use the host's default");
+        warn!(message, "ignoring an unsupported kubelet setting");
         kubelet.recorder.node(&kubelet.name, "Warning", "CongestionControlUnavailable", &message);
     }
 }
 
-/// Opens the network, or has the one that is open take up more ranges.
+/// Opens the pod network or adds CIDRs to the open one, retrying until it succeeds.
 async fn open_network(
     state_dir: &Path,
     kubelet: &KubeletContext,
@@ -316,14 +319,14 @@ async fn open_network(
             Err(panic) => panic.to_string(),
         };
         if kubelet.network_error.write().replace(why.clone()).is_none() {
-            warn!(error = why, "the pods' network is not ready, trying on");
+            warn!(error = why, "the pod network is not ready; retrying");
         }
         node.refresh(());
         tokio::time::sleep(NETWORK_PAUSE).await;
     }
 }
 
-/// Looks at the Node object when it or what it tells of has changed.
+/// Triggers a Node status update whenever the Node object or anything that it reports changes.
 async fn wake_node(kubelet: Arc<KubeletContext>, own: Informer, node: Handle<()>) {
     let synced = async {
         own.wait_synced().await;
@@ -374,7 +377,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pods_ask_the_servers_behind_a_stub() {
+    fn pods_bypass_loopback_stub_resolver() {
         let check = |own: &str, behind: &str, expect: &str| {
             let read = |path: &str| if path == RESOLV_CONF { own.to_owned() } else { behind.to_owned() };
             assert_eq!(resolv_conf(read), expect);

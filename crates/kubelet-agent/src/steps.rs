@@ -1,4 +1,4 @@
-//! Carries out single steps of a plan. Main type: [`Steps`], for one lane. Nothing is decided here.
+//! Executes the individual steps of a plan. It makes no decisions.
 
 use std::io;
 use std::sync::Arc;
@@ -29,21 +29,21 @@ mod images;
 mod users;
 mod words;
 
-/// Steps of one lane.
+/// Executes the steps of one sequence.
 pub struct Steps<'a> {
     kubelet: &'a Arc<KubeletContext>,
     worker: &'a Arc<PodWorker>,
-    /// The container that a step of this lane made.
+    /// The container that an earlier step of this sequence created.
     made: Option<ContainerId>,
 }
 
 impl std::fmt::Debug for Steps<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Steps").field("pod", &self.worker.uid).finish_non_exhaustive()
+        f.debug_struct("StepExecutor").field("pod", &self.worker.uid).finish_non_exhaustive()
     }
 }
 
-/// A step that was not done; its text is what users read.
+/// A step failure, with the message that users see.
 struct Failure(String);
 
 impl From<RuntimeError> for Failure {
@@ -68,12 +68,12 @@ impl From<io::Error> for Failure {
 }
 
 impl<'a> Steps<'a> {
-    /// For one lane.
+    /// Creates an executor for one sequence.
     pub fn new(kubelet: &'a Arc<KubeletContext>, worker: &'a Arc<PodWorker>) -> Self {
         Self { kubelet, worker, made: None }
     }
 
-    /// Carries out a step.
+    /// Executes a step.
     pub async fn run(&mut self, step: &Step) -> Outcome {
         let done = match step {
             Step::PullImage { reference, secrets, any, .. } => return self.pull(reference, secrets, *any).await,
@@ -104,7 +104,7 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// What a RuntimeClass calls the program that runs its containers.
+    /// Returns the runtime handler of a RuntimeClass.
     async fn handler(&self, class: &str) -> Result<String, Failure> {
         if class.is_empty() {
             return Ok(String::new());
@@ -150,7 +150,7 @@ impl<'a> Steps<'a> {
                 if let Some(log_path) = &spec.log_path
                     && let Err(error) = collected::link(&self.kubelet.places.collected, log_path, of)
                 {
-                    warn!(%error, "a log is not found by those who collect logs");
+                    warn!(%error, "cannot link the container log; log collectors will not find it");
                 }
                 self.made = Some(id);
             }
@@ -161,7 +161,7 @@ impl<'a> Steps<'a> {
             Step::ResizeContainer { target, resources, label } => {
                 let labels = label.iter().cloned().collect();
                 runtime.update(&self.id(target)?, resources, &labels).await?;
-                // No news tells of it.
+                // A resize produces no runtime event, so relist explicitly.
                 super::feed::list(self.kubelet, super::cache::Scope::Pod(&self.worker.uid)).await?;
             }
             Step::BoundPod { group, resources } => runtime.bound(group, resources).await?,
@@ -174,7 +174,7 @@ impl<'a> Steps<'a> {
             }
             Step::StopSandbox { id } => runtime.stop_sandbox(id).await?,
             Step::RemoveSandbox { id } => runtime.remove_sandbox(id).await?,
-            other => return Err(Failure(format!("no such request of a runtime: {other:?}"))),
+            other => return Err(Failure(format!("not a runtime step: {other:?}"))),
         }
         Ok(())
     }
@@ -182,7 +182,7 @@ impl<'a> Steps<'a> {
     fn id(&self, target: &Target) -> Result<ContainerId, Failure> {
         let made = || self.made.clone();
         let id = target.id.clone().or_else(made);
-        id.ok_or_else(|| Failure(format!("container {:?} was not made", target.name)))
+        id.ok_or_else(|| Failure(format!("container {:?} has not been created", target.name)))
     }
 
     fn checks(&self, target: &Target) -> Checks<'_> {
@@ -195,7 +195,7 @@ impl<'a> Steps<'a> {
             return Outcome::Pulled(image);
         }
         let known = self.credentials(secrets, reference).await;
-        // Without any it is asked for as nobody.
+        // Without credentials, pull anonymously.
         let mut tries: Vec<Option<Credentials>> = known.into_iter().map(Some).collect();
         if tries.is_empty() {
             tries.push(None);
@@ -221,7 +221,7 @@ impl<'a> Steps<'a> {
         Outcome::Failed { message: if refusals.len() > 1 { format!("[{message}]") } else { message } }
     }
 
-    /// Those of the pod's own secrets first.
+    /// Returns the credentials for an image, those from the pod's pull secrets first.
     async fn credentials(&self, secrets: &[String], reference: &str) -> Vec<Credentials> {
         let (kubelet, pod) = (self.kubelet, self.worker.pod_ref());
         let mut known = kubelet.references.credentials(&pod.namespace, secrets, reference).await;
@@ -232,14 +232,14 @@ impl<'a> Steps<'a> {
         known
     }
 
-    /// From another node, if one has it for everybody.
+    /// Fetches an unrestricted image from another node, if one has it.
     async fn fetch(&self, reference: &str, standing: Standing) -> Option<Image> {
         let image = Image::from(self.kubelet.peer_images.as_ref()?.fetch(reference, standing).await?);
         self.kubelet.cache.forget_images();
         if standing == Standing::Public
             && let Err(error) = self.kubelet.pulled.came(reference, &image, None)
         {
-            warn!(image = reference, %error, "how an image came was not written");
+            warn!(image = reference, %error, "cannot write the image pull record");
         }
         Some(image)
     }
@@ -280,7 +280,7 @@ impl<'a> Steps<'a> {
         let dir = self.kubelet.pod_dir(&self.worker.uid);
         self.release_images(&dir).await?;
         if self.kubelet.csi.has(&self.worker.uid) {
-            // What is known to be there is asked for again where a driver refuses.
+            // Keep the volumes marked as present, so that teardown is retried if a driver fails.
             self.worker.inner.lock().volumes = Volumes::Ready { fingerprint: 0 };
         }
         volumes::mounts::blocking(move || volumes::remove(&dir)).await?;
@@ -291,7 +291,7 @@ impl<'a> Steps<'a> {
 
     fn network(&self) -> Result<Arc<dyn super::network::Network>, Failure> {
         let network = self.kubelet.network.borrow().clone();
-        network.ok_or_else(|| Failure("the pods' network is not ready".to_owned()))
+        network.ok_or_else(|| Failure("the pod network is not ready".to_owned()))
     }
 
     async fn attach(&self) -> Result<(), Failure> {
@@ -318,7 +318,7 @@ impl<'a> Steps<'a> {
             }
         };
         let ended = match limit {
-            Some(limit) => timeout(limit, run).await.map_err(|_| format!("no end within {limit:?}"))?,
+            Some(limit) => timeout(limit, run).await.map_err(|_| format!("timed out after {limit:?}"))?,
             None => run.await,
         };
         Ok(ended?)
@@ -329,7 +329,7 @@ impl<'a> Steps<'a> {
         let options = json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": uid } });
         match self.kubelet.api.delete(&POD, &pod.namespace, &pod.name, &options).await {
             Ok(_) => Ok(()),
-            // It is gone, or another of its name is there.
+            // The pod is already gone, or was replaced by another with the same name.
             Err(error) if [404, 409].contains(&error.code()) => Ok(()),
             Err(error) => Err(Failure(error.to_string())),
         }

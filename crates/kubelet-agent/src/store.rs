@@ -1,6 +1,8 @@
-//! This node's pods as it last knew them, and what they refer to, sealed on disk: what is run while no voter can be asked.
-//! Main type: [`PodStore`]. The seal is made with the node's disk key, for Secrets are among them.
-//! Left out: tokens of ServiceAccounts, which are in memory-backed volumes only and end with the machine's next start.
+//! An encrypted checkpoint of this node's pods and the objects that they reference. It lets pods run while no voter is
+//! reachable.
+//!
+//! The file is encrypted with the node's disk key, because it contains Secrets. ServiceAccount tokens are not included.
+//! They exist only in memory-backed volumes and are lost on reboot.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,26 +20,26 @@ use tracing::warn;
 
 use super::{Uid, history};
 
-/// What the sealed bytes are, for the seal: nothing else opens as them.
+/// The AEAD context, so that no other ciphertext can be opened as this file.
 const CONTEXT: &str = "node/pods/1";
 
-/// Format of what is sealed.
+/// The format version.
 const VERSION: u32 = 1;
 
-/// Name of the file beside the pods' folders.
+/// The file name, in the data directory.
 pub const NAME: &str = "pods.sealed";
 
-/// Largest file read, in bytes: a thousand large pods.
+/// Maximum file size in bytes, enough for a thousand large pods.
 const FILE_LIMIT: u64 = 64 << 20;
 
-/// Pods as last known, and what they refer to.
+/// The last known pods and the objects that they reference.
 pub struct PodStore {
     path: PathBuf,
     key: SealKey,
     known: RwLock<Option<Known>>,
 }
 
-/// What is remembered.
+/// The checkpointed state.
 #[derive(Debug, Default, PartialEq)]
 struct Known {
     pods: BTreeMap<Uid, Arc<Kept>>,
@@ -45,7 +47,7 @@ struct Known {
     objects: BTreeMap<(String, String, String), Arc<Kept>>,
 }
 
-/// An object, encoded once however often it is written.
+/// An object with its cached JSON encoding.
 #[derive(Debug)]
 struct Kept {
     value: Arc<Value>,
@@ -69,7 +71,7 @@ impl PartialEq for Kept {
     }
 }
 
-/// What is sealed; fields are only added.
+/// The file's plaintext. Fields may only be added.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Sealed<T> {
@@ -80,7 +82,7 @@ struct Sealed<T> {
 }
 
 impl Known {
-    /// These; what has not changed is shared.
+    /// Builds the next state, sharing the unchanged objects with this one.
     fn then(&self, pods: Vec<Arc<Value>>, objects: Vec<Arc<Value>>) -> Self {
         let key = |object: &Value| {
             let [kind, namespace, name] = [meta::kind(object), meta::namespace(object), meta::name(object)];
@@ -111,47 +113,47 @@ impl std::fmt::Debug for PodStore {
 }
 
 impl PodStore {
-    /// Reads what was written before; nothing where there is none, or it is damaged.
+    /// Loads the checkpoint. The store is empty if the file is missing or corrupt.
     pub fn open(path: PathBuf, key: SealKey) -> Self {
         let known = read(&path, &key).unwrap_or_else(|error| {
-            warn!(path = %path.display(), %error, "pods last known cannot be read; they are asked for anew");
+            warn!(path = %path.display(), %error, "cannot read the checkpointed pods; waiting for the API server");
             None
         });
         Self { path, key, known: RwLock::new(known) }
     }
 
-    /// Whether anything was known before.
+    /// Returns whether a checkpoint was loaded or saved.
     pub fn is_loaded(&self) -> bool {
         self.known.read().is_some()
     }
 
-    /// A pod by its uid.
+    /// Returns a pod by UID.
     pub fn get(&self, uid: &str) -> Option<Arc<Value>> {
         self.known.read().as_ref()?.pods.get(uid).map(|pod| pod.value.clone())
     }
 
-    /// What a pod refers to, as last known.
+    /// Returns a referenced object.
     pub fn object(&self, kind: &str, namespace: &str, name: &str) -> Option<Arc<Value>> {
         let key = (kind.to_owned(), namespace.to_owned(), name.to_owned());
         self.known.read().as_ref()?.objects.get(&key).map(|object| object.value.clone())
     }
 
-    /// All objects of a kind, as last known.
+    /// Returns all referenced objects of a kind.
     pub fn objects(&self, kind: &str) -> Vec<Arc<Value>> {
         let known = self.known.read();
         let objects = known.iter().flat_map(|known| &known.objects);
         objects.filter(|((of, ..), _)| of == kind).map(|(_, object)| object.value.clone()).collect()
     }
 
-    /// All uids.
+    /// Returns the UIDs of all pods.
     pub fn uids(&self) -> Vec<Uid> {
         self.known.read().as_ref().map(|known| known.pods.keys().cloned().collect()).unwrap_or_default()
     }
 
-    /// Writes all as it is now known, if it differs from before. Blocks.
+    /// Writes the checkpoint if it has changed. Blocking.
     ///
     /// # Errors
-    /// What the disk says.
+    /// Returns the I/O error.
     pub fn save(&self, pods: Vec<Arc<Value>>, objects: Vec<Arc<Value>>) -> io::Result<()> {
         let known = self.known.read().as_ref().unwrap_or(&Known::default()).then(pods, objects);
         if self.known.read().as_ref() == Some(&known) {
@@ -181,7 +183,7 @@ fn read(path: &Path, key: &SealKey) -> io::Result<Option<Known>> {
     let sealed: Sealed<Arc<Value>> = serde_json::from_slice(&opened).map_err(io::Error::other)?;
     match sealed.version {
         VERSION => Ok(Some(Known::default().then(sealed.pods, sealed.objects))),
-        other => Err(io::Error::other(format!("format {other} is unknown to this release"))),
+        other => Err(io::Error::other(format!("format version {other} is not supported by this release"))),
     }
 }
 
@@ -192,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pods_come_back_with_the_key_and_with_no_other() {
+    fn checkpoint_opens_only_with_its_key() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(NAME);
         let open = |key: u8| PodStore::open(path.clone(), SealKey::from_bytes([key; 32]));

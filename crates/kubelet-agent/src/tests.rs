@@ -1,4 +1,4 @@
-//! The kubelet over twins: the API, the runtime and the network in memory, volumes in a folder.
+//! Tests of the kubelet with an in-memory API, runtime and network, and volumes in a temporary directory.
 
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
@@ -32,7 +32,7 @@ mod shutdown;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A node in memory but for its folder.
+/// An in-memory node with a temporary directory.
 struct Node {
     cluster: Cluster,
     runtime: MemoryRuntime,
@@ -103,7 +103,7 @@ async fn node() -> Node {
 }
 
 impl Node {
-    /// Runs the pod until something about it holds.
+    /// Syncs pods until `holds` is true for the named pod.
     async fn until(&self, name: &str, holds: impl Fn(Option<&Value>) -> bool) -> Option<Value> {
         let waited = async {
             loop {
@@ -114,7 +114,7 @@ impl Node {
                 if holds(found.as_ref()) {
                     return found;
                 }
-                // awaited: an object of the API, which tells nobody here
+                // awaited: an API object, for which this test has no watch
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
@@ -133,7 +133,7 @@ impl Node {
                 "nodeName": "n1",
                 "containers": [{ "name": "c", "image": "busybox", "imagePullPolicy": "Never", "command": [command] }],
                 "terminationGracePeriodSeconds": 1,
-                // No controller makes the ConfigMap of the cluster's CA here.
+                // No controller creates the root CA ConfigMap in this test.
                 "automountServiceAccountToken": false,
             },
         });
@@ -149,7 +149,7 @@ fn phase(pod: Option<&Value>) -> &str {
 }
 
 #[tokio::test]
-async fn a_pod_runs_and_ends_with_its_deletion() {
+async fn pod_runs_until_deleted() {
     let node = node().await;
     node.create("web", "serve", Value::Null).await;
     let pod = node.until("web", |pod| phase(pod) == "Running").await.unwrap();
@@ -161,15 +161,15 @@ async fn a_pod_runs_and_ends_with_its_deletion() {
     let cleaned = timeout(PATIENCE, async {
         while !node.runtime.sandboxes().await.unwrap().is_empty() || node.kubelet.kubelet.pod_dir(&uid).exists() {
             let _ = node.kubelet.run(uid.clone()).await;
-            // awaited: a folder's end, which tells nobody
+            // awaited: the removal of a directory, which sends no notification
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     });
-    cleaned.await.expect("nothing is left of it");
+    cleaned.await.expect("the pod is cleaned up");
 }
 
 #[tokio::test]
-async fn a_container_that_ends_is_started_again_and_one_that_may_not_is_told() {
+async fn exited_container_restarts_or_fails_by_policy() {
     let node = node().await;
     node.runtime.teach(&["once"], Program { exits: Some(3), ..Program::default() });
     node.create("again", "serve", Value::Null).await;
@@ -186,14 +186,14 @@ async fn a_container_that_ends_is_started_again_and_one_that_may_not_is_told() {
 }
 
 #[tokio::test]
-async fn a_node_without_drivers_of_devices_follows_no_slices() {
+async fn node_without_dra_drivers_watches_no_slices() {
     let node = node().await;
     let done = timeout(PATIENCE, claims::slices::follow(&node.kubelet.kubelet)).await;
-    done.expect("it stops when there are none");
+    done.expect("the watch stops when there are no slices");
 }
 
 #[tokio::test]
-async fn a_device_is_one_containers_until_its_pod_ends() {
+async fn device_is_exclusive_until_pod_ends() {
     const GPU: &str = "example.com/gpu";
     let node = node().await;
     let devices = &node.kubelet.kubelet.devices;
@@ -202,13 +202,13 @@ async fn a_device_is_one_containers_until_its_pod_ends() {
     let mut offered = devices.changes();
     let listens = async {
         while !folder.join("kubelet.sock").exists() {
-            // awaited: a socket, which tells nobody
+            // awaited: the socket, whose creation sends no notification
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, listens).await.expect("the node listens");
+    timeout(PATIENCE, listens).await.expect("the kubelet listens");
     let plugin = crate::devices::tests::offer(&folder, GPU).await;
-    timeout(PATIENCE, offered.changed()).await.expect("in time").expect("it is there");
+    timeout(PATIENCE, offered.changed()).await.expect("in time").expect("the devices are advertised");
     assert_eq!(devices.counts(), BTreeMap::from([(GPU.to_owned(), (Some(2), 2))]));
     let wants = |count: u8| {
         let limits = json!({ GPU: count.to_string() });
@@ -230,14 +230,14 @@ async fn a_device_is_one_containers_until_its_pod_ends() {
     assert!(first != second && [&first, &second].iter().all(|one| one.contains("one") || one.contains("two")));
     let (kubelet, folder) = (node.kubelet.kubelet.clone(), node._dir.path().to_owned());
     let _telling = tokio::task::JoinSet::from_iter([async move { pod_resources::serve(kubelet, &folder).await }]);
-    let told = timeout(PATIENCE, pod_resources::tests::told(node._dir.path())).await.expect("monitors are told");
+    let told = timeout(PATIENCE, pod_resources::tests::told(node._dir.path())).await.expect("the pod resources API responds");
     let names: Vec<&str> = told.iter().map(|(name, _)| name.as_str()).collect();
     assert_eq!(names, ["a", "b"]);
     assert!(
         told.iter().zip([&first, &second]).all(|((_, ids), held)| ids.len() == 1 && held.contains(&ids[0])),
         "{told:?}"
     );
-    // Whoever starts again has the same; there is none left for a third.
+    // A restarted container keeps its device, and none is left for a third pod.
     let running = node.runtime.containers().await.unwrap().into_iter().find(|one| one.pod.name == "a").unwrap();
     node.runtime.exit(&running.id, 1);
     let restarted = |pod: Option<&Value>| {

@@ -1,5 +1,5 @@
-//! Which ids of this machine are a pod's own. They are written down in the pod's folder, as upstream's kubelet does it: a restarted
-//! node finds them there, and they are free once the folder is gone. Main type: [`UserRanges`]; decided by [`kubelet::users`].
+//! Allocates host ID ranges to pods with user namespaces. As upstream, each range is recorded in the pod's directory,
+//! so it survives a restart and is freed when the directory is removed.
 
 use std::fs;
 use std::io;
@@ -11,30 +11,30 @@ use runtime::Users;
 
 use super::{cleanup, history};
 
-/// Name of the file in a pod's folder; upstream's.
+/// The record's file name in a pod's directory, as upstream.
 const NAME: &str = "userns";
 
-/// Where their namespace is mounted, in the same folder.
+/// The mount point of the user namespace, in the same directory.
 const NAMESPACE: &str = "userns.mounted";
 
-/// The ids of all pods.
+/// The ID ranges of all pods.
 #[derive(Debug)]
 pub struct UserRanges {
     pods: PathBuf,
-    /// One pod chooses at a time.
+    /// Serializes allocation.
     choosing: Mutex<()>,
 }
 
 impl UserRanges {
-    /// Those that are written down in the folders of `pods`.
+    /// Uses the records in the pod directories under `pods`.
     pub fn new(pods: PathBuf) -> Self {
         Self { pods, choosing: Mutex::default() }
     }
 
-    /// A pod's own users, from now on; `count` of them, unless it has others already. Blocks.
+    /// Returns a pod's range, allocating `count` IDs if it has none yet. Blocking.
     ///
     /// # Errors
-    /// Where none are free, or the disk refuses.
+    /// Fails if no range is free, or on an I/O error.
     pub fn of(&self, uid: &str, count: u32) -> io::Result<Users> {
         let folder = self.pods.join(uid);
         let _alone = self.choosing.lock();
@@ -44,7 +44,7 @@ impl UserRanges {
                 let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
                 let node = users::of_node(&text("/etc/subuid"), &text("/etc/subgid")).map_err(io::Error::other)?;
                 let used: Vec<Range> = cleanup::folders(&self.pods).iter().filter_map(|pod| self.known(pod)).collect();
-                let free = || io::Error::other(format!("no {count} ids of this node are free for the pod's users"));
+                let free = || io::Error::other(format!("no free range of {count} IDs is left on this node for the pod's user namespace"));
                 let range = users::choose(node, count, &used).ok_or_else(free)?;
                 fs::create_dir_all(&folder)?;
                 history::write(&folder.join(NAME), users::write(range).as_bytes())?;
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_keeps_its_ids_until_its_folder_is_gone() {
+    fn pod_keeps_range_until_its_dir_is_removed() {
         let dir = tempfile::tempdir().unwrap();
         let first = |uid: &str| UserRanges::new(dir.path().to_owned()).of(uid, users::IDS).unwrap().first;
         let (one, other) = (first("one"), first("other"));

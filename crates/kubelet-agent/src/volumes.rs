@@ -1,7 +1,7 @@
-//! A pod's volumes on disk: folders, files that follow their objects, memory-backed where secret. Main type: [`Writer`].
+//! Sets up a pod's volumes on disk, in `<dataDir>/pods/<uid>/volumes/<name>`. Files track their source objects, and
+//! secret ones are memory-backed. `kubelet-core` computes the desired contents.
 //!
-//! Layout: `<dataDir>/pods/<uid>/volumes/<name>`. Which volumes and files is decided by [`kubelet::volume`].
-//! What containers can write to is never walked by name from above: see [`beneath`].
+//! Paths inside directories that containers can write to are never resolved naively; see [`beneath`].
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
@@ -27,30 +27,30 @@ pub mod prepare;
 pub mod sub_paths;
 pub mod tokens;
 
-/// Mode of an `emptyDir` and of the folder of a volume of files.
+/// Mode of an `emptyDir` and of the directory of a file volume.
 const OPEN: u32 = 0o777;
 
-/// Brings a pod's volumes to what a plan says.
+/// Reconciles a pod's volumes with a plan.
 #[derive(Debug)]
 pub struct Writer<'a> {
-    /// Where and by whom.
+    /// The kubelet's shared state.
     pub kubelet: &'a Arc<KubeletContext>,
-    /// Whose.
+    /// The pod that owns the volumes.
     pub pod: &'a PodRef,
-    /// Tokens in volumes, by key; those that are still good are kept.
+    /// The tokens in the volumes, by key. Valid ones are reused.
     pub tokens: BTreeMap<String, Token>,
 }
 
-/// A file with its bytes.
+/// A file and its contents.
 #[derive(Clone, PartialEq)]
 pub struct Payload {
-    /// Relative, without `..`.
+    /// The relative path, without `..`.
     pub path: String,
-    /// Permissions.
+    /// The file mode.
     pub mode: u32,
-    /// Owner; root if `None`.
+    /// The owner's UID. `None` means root.
     pub owner: Option<u32>,
-    /// Content.
+    /// The contents.
     pub bytes: Vec<u8>,
 }
 
@@ -61,10 +61,10 @@ impl std::fmt::Debug for Payload {
 }
 
 impl Writer<'_> {
-    /// Prepares all volumes of a pod.
+    /// Sets up all of a pod's volumes.
     ///
     /// # Errors
-    /// The first that cannot be, as upstream's events say it.
+    /// Returns the first failure, as the message for upstream's `FailedMount` Event.
     pub async fn prepare(&mut self, set: &VolumeSet) -> Result<(), String> {
         for volume in &set.volumes {
             let failed = |why: String| format!("MountVolume.SetUp failed for volume {:?} : {why}", volume.name);
@@ -91,7 +91,7 @@ impl Writer<'_> {
                 blocking(move || kept::prepare(&volume.path, &marker, make, root_only, volume.group)).await
             }
             Source::Nfs { from, options } => nfs::mount(from, options, &volume.path).await,
-            // Mounted by the runtime before, or by a driver.
+            // These are mounted earlier by the runtime, or by a driver.
             Source::Image { .. } | Source::Driven(_) => Ok(()),
             Source::Files { files, memory } => {
                 let memory = *memory;
@@ -134,13 +134,13 @@ fn empty(volume: &Volume) -> std::io::Result<()> {
     }
 }
 
-/// Gives a folder of ours to a group: set-group-id, so that what is made in it is the group's as well.
+/// Applies `fsGroup` to a directory that the kubelet created. It is setgid, so new files inherit the group.
 fn give(path: &Path, group: u32, mode: u32) -> std::io::Result<()> {
     std::os::unix::fs::chown(path, None, Some(group))?;
     fs::set_permissions(path, fs::Permissions::from_mode(mode | 0o2770))
 }
 
-/// A folder of this mode, whatever the process's mask.
+/// Creates a missing directory with exactly this mode, regardless of the umask.
 fn folder(path: &Path, mode: u32) -> std::io::Result<()> {
     if path.is_dir() {
         return Ok(());
@@ -160,7 +160,7 @@ fn write_files(volume: &Volume, files: &[Payload], memory: bool) -> std::io::Res
     atomic::write(&volume.path, files, volume.group)
 }
 
-/// Checks a path of the host, and makes it where its type says so.
+/// Checks a `hostPath`, and creates it if its type requires that.
 fn host(path: &Path, check: HostCheck) -> std::io::Result<()> {
     let known = match fs::metadata(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
@@ -172,7 +172,7 @@ fn host(path: &Path, check: HostCheck) -> std::io::Result<()> {
     };
     match (check, known) {
         (HostCheck::Unset, Some(_)) => Ok(()),
-        // The runtime would refuse to mount what is not there: upstream's makes a folder.
+        // The runtime cannot mount a missing path. Upstream's runtime creates a directory.
         (HostCheck::Unset | HostCheck::DirectoryOrCreate, None) => folder(path, 0o755),
         (HostCheck::Directory | HostCheck::DirectoryOrCreate, Some(kind)) if kind.is_dir() => Ok(()),
         (HostCheck::Directory | HostCheck::DirectoryOrCreate, _) => refuse("directory"),
@@ -191,10 +191,10 @@ fn host(path: &Path, check: HostCheck) -> std::io::Result<()> {
     }
 }
 
-/// Unmounts and removes all of a pod's folder but for its history. Blocks.
+/// Unmounts and removes everything in a pod's directory except its history. Blocking.
 ///
 /// # Errors
-/// Where something stays mounted or a file cannot be removed: nothing below a mount is ever deleted.
+/// Fails if something stays mounted or cannot be removed. Nothing under a mount is ever deleted.
 pub fn remove(pod_dir: &Path) -> std::io::Result<()> {
     sub_paths::remove(pod_dir)?;
     mounts::unmount_below(pod_dir)?;
@@ -207,7 +207,7 @@ pub fn remove(pod_dir: &Path) -> std::io::Result<()> {
         if entry.file_name() == history::NAME {
             continue;
         }
-        // Neither follows links, whatever containers put in place of folders meanwhile.
+        // Neither call follows symlinks, even if a container swaps one in meanwhile.
         match entry.file_type()?.is_dir() {
             true => fs::remove_dir_all(entry.path())?,
             false => fs::remove_file(entry.path())?,
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_folder_is_open_to_all() {
+    fn empty_dir_is_world_writable() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a/b");
         let wanted = volume(&path, Source::Empty { medium: Medium::Disk, size_bytes_max: None });
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_of_the_host_are_what_their_type_says() {
+    fn checks_host_path_type() {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
         fs::write(at("file"), "").unwrap();
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn removing_keeps_the_history_and_what_links_point_to() {
+    fn removal_keeps_history_and_symlink_targets() {
         let dir = tempfile::tempdir().unwrap();
         let (pod, outside) = (dir.path().join("pod"), dir.path().join("outside"));
         fs::create_dir_all(pod.join("volumes/v")).unwrap();

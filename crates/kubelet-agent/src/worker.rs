@@ -1,4 +1,4 @@
-//! What is held of one pod while it is on this node. Main type: [`PodWorker`].
+//! The pod worker: the in-memory state of one pod on this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,22 +21,22 @@ use tracing::{debug, warn};
 use super::context::KubeletContext;
 use super::{Uid, history};
 
-/// Results that wait for the next plan; a pod has far fewer lanes.
+/// Maximum results queued for the next plan, far more than a pod has sequences.
 const RESULTS_MAX: usize = 1024;
 
-/// The status of a pod that is only being started waits so long: most are running by then, and nobody needs to hear of what came before.
+/// How long a `Pending` status is delayed. Most pods are running by then, which saves the intermediate writes.
 const GATHER: Duration = Duration::from_millis(200);
 
-/// Wait before a status that was refused is looked at again: the newer object is on its way.
+/// The retry delay after a status conflict, while the newer object arrives.
 const STATUS_PAUSE: Duration = Duration::from_millis(250);
 
-/// Wait before a status that no voter took is written again.
+/// The retry delay after a status write fails because no voter accepted it.
 const STATUS_OUTAGE_PAUSE: Duration = Duration::from_secs(5);
 
-/// What is held of one pod. Dropping it ends its lanes.
+/// The state of one pod. Dropping it cancels the pod's step sequences.
 #[derive(Debug)]
 pub struct PodWorker {
-    /// Whose.
+    /// The pod's UID.
     pub uid: Uid,
     pub(super) inner: Mutex<Inner>,
 }
@@ -48,28 +48,28 @@ pub(super) struct Inner {
     pub(super) results: Vec<StepResult>,
     pub(super) lanes: BTreeMap<LaneKey, Running>,
     pub(super) lanes_started: u64,
-    /// Plans begun.
+    /// The number of plans started.
     pub(super) plans: u64,
     pub(super) network: Option<Network>,
     pub(super) volumes: Volumes,
     pub(super) tokens: BTreeMap<String, Token>,
-    /// What was read last, and of what: plans are made far more often than the object changes.
+    /// The last parsed object. Plans are much more frequent than object changes.
     read: Option<(Arc<Value>, Arc<Pod>)>,
-    /// The pod as the newest status write left it, which the informer may not have yet.
+    /// The response to the latest status write, which may be newer than the informer's object.
     written: Option<Arc<Value>>,
     writing: bool,
-    /// Since when the API has been told less than is known.
+    /// When the status first had changes that are not yet written.
     untold: Option<Instant>,
 }
 
-/// A lane under way.
+/// A step sequence in flight.
 #[derive(Debug)]
 pub(super) struct Running {
     pub(super) number: u64,
-    /// The plan that wanted it.
+    /// The plan that started it.
     pub(super) plan: u64,
     pub(super) deadline: Option<jiff::Timestamp>,
-    /// It waits until it is to be carried out again.
+    /// Whether it is sleeping until its next repetition.
     pub(super) rests: bool,
     pub(super) task: AbortHandle,
 }
@@ -81,7 +81,7 @@ impl Drop for Running {
 }
 
 impl PodWorker {
-    /// As it was when this node last ran, or new.
+    /// Loads a pod's checkpointed state, or starts with an empty one.
     pub fn load(uid: &str, kubelet: &KubeletContext) -> Self {
         let history = history::load(&kubelet.pod_dir(uid));
         let tokens = super::volumes::tokens::load(&kubelet.pod_dir(uid));
@@ -90,10 +90,10 @@ impl PodWorker {
         Self { uid: uid.to_owned(), inner: Mutex::new(inner) }
     }
 
-    /// The pod that an object describes; notes whose it is.
+    /// Parses the pod's object and records its namespace and name.
     ///
     /// # Errors
-    /// Where it describes none.
+    /// Fails if the object is not a valid Pod.
     pub fn read(&self, object: &Arc<Value>) -> Result<Arc<Pod>, serde_json::Error> {
         if let Some((of, pod)) = &self.inner.lock().read
             && Arc::ptr_eq(of, object)
@@ -106,7 +106,7 @@ impl PodWorker {
         Ok(pod)
     }
 
-    /// Notes whose it is.
+    /// Records the pod's namespace and name.
     fn see(&self, object: &Value) {
         let name = |text: &str| text.to_owned();
         let pod =
@@ -114,22 +114,22 @@ impl PodWorker {
         self.inner.lock().pod = pod;
     }
 
-    /// Whose it is; namespace and name are empty where they were never known.
+    /// Returns the pod's identity. The namespace and name are empty if they were never known.
     pub fn pod_ref(&self) -> PodRef {
         self.inner.lock().pod.clone()
     }
 
-    /// Whether it was planned for before.
+    /// Returns whether the pod has been planned before.
     pub fn is_seen(&self) -> bool {
         self.inner.lock().history.first_seen.is_some()
     }
 
-    /// Whether no lane is under way.
+    /// Returns whether no step sequence is in flight.
     pub fn is_idle(&self) -> bool {
         self.inner.lock().lanes.is_empty()
     }
 
-    /// The newer of the informer's object and what our own last status write answered.
+    /// Returns the newer of the informer's object and the response to the last status write.
     pub fn newest(&self, mirrored: Option<Arc<Value>>) -> Option<Arc<Value>> {
         let mirrored = mirrored?;
         let mut inner = self.inner.lock();
@@ -139,7 +139,8 @@ impl PodWorker {
         Some(inner.written.clone().unwrap_or(mirrored))
     }
 
-    /// History, results that no plan has seen, lanes under way. Those that rest end: the plan that asks decides anew.
+    /// Starts a plan: returns the history, the unseen results and the sequences in flight. Sleeping sequences are
+    /// cancelled, because the new plan schedules them again.
     pub fn memory(&self) -> (History, Vec<StepResult>, BTreeSet<LaneKey>) {
         let mut inner = self.inner.lock();
         let results = std::mem::take(&mut inner.results);
@@ -148,7 +149,7 @@ impl PodWorker {
         (inner.history.clone(), results, inner.lanes.keys().cloned().collect())
     }
 
-    /// Adds what only this process knows.
+    /// Adds the state that only this process knows.
     pub fn observe(&self, observed: &mut Observed) {
         let inner = self.inner.lock();
         observed.network.clone_from(&inner.network);
@@ -156,18 +157,18 @@ impl PodWorker {
         observed.tokens.clone_from(&inner.tokens);
     }
 
-    /// Keeps a plan's history.
+    /// Stores a plan's history, on disk if `persist` is set.
     ///
     /// # Errors
-    /// What the disk says.
+    /// Returns the I/O error.
     pub fn remember(&self, kubelet: &KubeletContext, history: History, persist: bool) -> io::Result<()> {
         let saved = if persist { history::save(&kubelet.pod_dir(&self.uid), &history) } else { Ok(()) };
         self.inner.lock().history = history;
         saved
     }
 
-    /// Takes what came of a step: the next plan tells of it, also where the rest of its lane is displaced. Says whether anything
-    /// else follows from it.
+    /// Queues a step result for the next plan, even if the rest of its sequence is preempted. Returns whether it
+    /// requires a new plan.
     pub(super) fn note(&self, result: StepResult) -> bool {
         let inner = &mut *self.inner.lock();
         let is_news = !is_as_before(&inner.history, &result);
@@ -180,7 +181,7 @@ impl PodWorker {
         is_news
     }
 
-    /// A lane is to be carried out again later. Tells whether it may wait for that: not where there is a newer plan.
+    /// Marks a sequence as sleeping until its next repetition. Returns false if a newer plan exists.
     pub(super) fn rest(&self, key: &LaneKey, number: u64) -> bool {
         let inner = &mut *self.inner.lock();
         let running =
@@ -188,18 +189,18 @@ impl PodWorker {
         running.map(|running| running.rests = true).is_some()
     }
 
-    /// Its time has come. Tells whether it is still wanted.
+    /// Marks a sleeping sequence as running again. Returns false if it was cancelled.
     pub(super) fn resume(&self, key: &LaneKey, number: u64) -> bool {
         let inner = &mut *self.inner.lock();
         let running = inner.lanes.get_mut(key).filter(|running| running.number == number);
         running.map(|running| running.rests = false).is_some()
     }
 
-    /// A lane has ended. Tells whether that asks for a plan before the next that is due.
+    /// Removes a finished sequence. Returns whether the pod needs an immediate sync.
     pub(super) fn end(&self, key: &LaneKey, number: u64, brought_news: bool) -> bool {
         let inner = &mut *self.inner.lock();
         let running = inner.lanes.get(key).filter(|running| running.number == number);
-        // Only the plan that wanted it is known to have woken the pod for what comes after it.
+        // Only the plan that started the sequence is known to have scheduled the next wake-up.
         let is_newest = running.is_some_and(|running| running.plan == inner.plans);
         if running.is_some() {
             inner.lanes.remove(key);
@@ -207,7 +208,7 @@ impl PodWorker {
         brought_news || !is_newest
     }
 
-    /// How long a status waits for what is known soon.
+    /// Returns how long to delay a status write in order to batch it with imminent changes.
     pub fn hold(&self, status: Option<&Value>) -> Option<Duration> {
         let inner = &mut *self.inner.lock();
         let is_starting = status.is_some_and(|status| status["phase"] == "Pending");
@@ -220,9 +221,9 @@ impl PodWorker {
         None
     }
 
-    /// Writes a status, unless one is being written: its end refreshes the pod.
+    /// Writes a status unless a write is in progress. The end of a write triggers another sync.
     pub fn write_status(self: Arc<Self>, kubelet: Arc<KubeletContext>, object: &Value, status: Value) {
-        // One that is shown at the API soon is planned again then.
+        // A static pod without a mirror pod is synced again when the mirror appears.
         let Some((uid, revision)) = kubelet.pods.at_api(object) else { return };
         if std::mem::replace(&mut self.inner.lock().writing, true) {
             return;
@@ -241,14 +242,14 @@ impl PodWorker {
                     Duration::ZERO
                 }
                 Err(error) => {
-                    debug!(namespace, name, %error, code = error.code(), "status not written");
+                    debug!(namespace, name, %error, code = error.code(), "cannot write the pod status");
                     match error.code() {
-                        // It is gone: the informer tells.
+                        // The pod is gone. The informer will report it.
                         404 => STATUS_PAUSE,
-                        // It changed meanwhile: planned again on the newer one.
+                        // The pod changed meanwhile. Plan again with the newer object.
                         409 | 422 => STATUS_PAUSE,
                         code if code < 500 && code != 429 => {
-                            warn!(namespace, name, %error, "status refused");
+                            warn!(namespace, name, %error, "the API server rejected the pod status");
                             STATUS_OUTAGE_PAUSE
                         }
                         _ => STATUS_OUTAGE_PAUSE,

@@ -1,5 +1,8 @@
-//! What the pods of a node use of it, and the views of that which tools know. Main type: [`Accounts`]; views are [`resource`] for
-//! metrics-server, [`usage()`] for the API, [`cadvisor`] for dashboards, [`summary()`] for what asks nodes themselves, [`own`] of the kubelet, and [`figures()`] that are kept.
+//! Resource usage of a node and its pods, and the endpoints that render it.
+//!
+//! A [`NodeStats`] snapshot is rendered by [`resource`] for metrics-server, [`usage()`] for the metrics API,
+//! [`cadvisor`] for dashboards, [`summary()`] for the Summary API, [`kubelet_metrics()`] for the kubelet's own metrics,
+//! and [`samples()`] for the monitoring history.
 
 use std::path::PathBuf;
 
@@ -23,107 +26,107 @@ pub use resource::resource;
 pub use summary::summary;
 pub use usage::usage;
 
-/// What went through a network device in one direction.
+/// Traffic counters of a network interface in one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
-    /// Bytes.
+    /// Bytes transferred.
     pub bytes: u64,
-    /// Packets.
+    /// Packets transferred.
     pub packets: u64,
-    /// Packets that were broken.
+    /// Packets with errors.
     pub errors: u64,
-    /// Packets that nobody took.
+    /// Dropped packets.
     pub dropped: u64,
 }
 
-/// A network device.
+/// Counters of a network interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Device {
-    /// As its own side calls it.
+    /// The interface name inside its network namespace.
     pub name: String,
-    /// What came in.
+    /// Incoming traffic.
     pub received: Traffic,
-    /// What went out.
+    /// Outgoing traffic.
     pub sent: Traffic,
 }
 
-/// A container that runs.
+/// Stats of a running container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Container {
-    /// Its name in the pod.
+    /// The container's name in the pod spec.
     pub name: String,
-    /// Its id.
+    /// The container ID.
     pub id: String,
-    /// Its image.
+    /// The image reference.
     pub image: String,
-    /// Its control group.
+    /// The cgroup path.
     pub group: String,
-    /// Since when.
+    /// When the container started.
     pub started_at: Timestamp,
-    /// What it used.
+    /// CPU and memory usage.
     pub usage: Usage,
 }
 
-/// A claim that a pod has mounted.
+/// Stats of a PersistentVolumeClaim that a pod has mounted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// The pod's own name of the volume.
+    /// The volume's name in the pod spec.
     pub volume: String,
-    /// The claim's.
+    /// The claim's name.
     pub name: String,
-    /// The disk that it is on.
+    /// The filesystem that holds the volume.
     pub disk: Disk,
 }
 
-/// A pod that runs.
+/// Stats of a running pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pod {
-    /// Its namespace.
+    /// The pod's namespace.
     pub namespace: String,
-    /// Its name.
+    /// The pod's name.
     pub name: String,
-    /// Its uid.
+    /// The pod's UID.
     pub uid: String,
-    /// Its control group.
+    /// The cgroup path.
     pub group: String,
-    /// Since when.
+    /// When the pod started.
     pub started_at: Timestamp,
-    /// What all of it used.
+    /// CPU and memory usage of the whole pod.
     pub usage: Usage,
-    /// Its network, where that is its own.
+    /// Network interfaces, if the pod has its own network namespace.
     pub devices: Vec<Device>,
-    /// Its containers.
+    /// The running containers.
     pub containers: Vec<Container>,
-    /// Its claims.
+    /// The mounted claims.
     pub claims: Vec<Claim>,
 }
 
-/// See the file's head.
+/// A snapshot of the resource usage of a node and its pods.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Accounts {
-    /// When they were drawn up.
+    /// When the snapshot was taken.
     pub at: Timestamp,
-    /// The node.
+    /// The node's name.
     pub node: String,
-    /// Since when it runs.
+    /// When the node started.
     pub started_at: Timestamp,
-    /// What all of it used.
+    /// CPU and memory usage of the whole node.
     pub usage: Usage,
-    /// Its CPUs.
+    /// Number of CPUs.
     pub cpus: i64,
-    /// Its bytes of memory, and those that can be had.
+    /// Memory in bytes, as (total, available).
     pub memory: (i64, i64),
-    /// Its processes and how many there may be.
+    /// Number of processes, as (current, limit).
     pub processes: Option<(u64, u64)>,
-    /// Its network.
+    /// The node's network interfaces.
     pub devices: Vec<Device>,
-    /// The disk of pods, and that of images where it is another.
+    /// The node filesystem, and the image filesystem if it is separate.
     pub disks: (Disk, Option<Disk>),
-    /// Its pods.
+    /// The running pods.
     pub pods: Vec<Pod>,
 }
 
-/// The claims that a pod has mounted, as far as they are on this node: volume, claim, and where.
+/// Returns (volume name, claim name, path) for each of the pod's claims that is available on this node.
 #[must_use]
 pub fn claims(sources: &Sources<'_>) -> Vec<(String, String, PathBuf)> {
     let pod = sources.pod;

@@ -1,7 +1,9 @@
-//! What an administrator sets for the kubelets of all nodes: the fields of upstream's `KubeletConfiguration` that count here.
-//! Main type: [`Config`]. Spec: <https://kubernetes.io/docs/reference/config-api/kubelet-config.v1beta1/>.
+//! Cluster-wide kubelet configuration: the supported fields of upstream's `KubeletConfiguration`.
 //!
-//! It lies where `kubeadm` keeps it: under [`KEY`] of the ConfigMap [`NAME`] in `kube-system`. Fields of others are left alone.
+//! As with `kubeadm`, it is stored under [`KEY`] in the ConfigMap [`NAME`] in `kube-system`. Unknown fields are
+//! ignored.
+//!
+//! See <https://kubernetes.io/docs/reference/config-api/kubelet-config.v1beta1/>.
 
 use std::time::Duration;
 
@@ -14,80 +16,82 @@ use crate::{marks::Marks, node::sysctls, shutdown::Periods, users};
 /// Name of the ConfigMap, in `kube-system`.
 pub const NAME: &str = "kubelet-config";
 
-/// Its key that has the configuration, as YAML.
+/// The ConfigMap key that holds the YAML configuration.
 pub const KEY: &str = "kubelet";
 
-/// Longest text that is read, in bytes: a whole `KubeletConfiguration` has a tenth of it.
+/// Maximum size of the configuration, in bytes. A complete `KubeletConfiguration` is about a tenth of this.
 pub const BYTES_MAX: usize = 64 << 10;
 
-/// What is set for all nodes; the default where nothing is.
+/// Kubelet settings for all nodes. Unset fields have their defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// `seccompDefault`: containers that name no profile get `RuntimeDefault`.
+    /// `seccompDefault`: containers without a seccomp profile get `RuntimeDefault`.
     pub seccomp_default: bool,
-    /// `allowedUnsafeSysctls`: names, or beginnings of names that end in `*`.
+    /// `allowedUnsafeSysctls`: sysctl names, or prefixes that end in `*`.
     pub allowed_unsafe_sysctls: Vec<String>,
     /// `evictionHard`.
     pub marks: Marks,
-    /// When images that nobody uses go.
+    /// Thresholds for image garbage collection.
     pub images: ImageMarks,
-    /// When a container's log is put aside.
+    /// Limits for container log rotation.
     pub container_logs: LogLimits,
-    /// `nodeLeaseDurationSeconds`: a node whose Lease is older is not heard of.
+    /// `nodeLeaseDurationSeconds`: a node whose Lease is older than this counts as unreachable.
     pub lease: Duration,
-    /// `keptLogsAge`, `keptLogsSize`: logs whose containers are gone. Upstream has neither.
+    /// `logRetentionTime`, `logRetentionSize`: retention of the logs of removed containers. Mesh extension.
     pub logs: Kept,
-    /// `historyAge`, `historySize`: what the node and its pods used. Upstream has neither.
+    /// `metricsRetentionTime`, `metricsRetentionSize`: retention of node and pod metrics. Mesh extension.
     pub history: Kept,
-    /// `keptEventsAge`, `keptEventsSize`: events that the cluster's state has no more. Upstream has neither.
+    /// `eventRetentionTime`, `eventRetentionSize`: retention of Events that have expired from the cluster state. Mesh
+    /// extension.
     pub events: Kept,
-    /// `userNamespaces.idsPerPod`: ids that a pod with users of its own has.
+    /// `userNamespaces.idsPerPod`: number of IDs for each pod with a user namespace.
     pub ids_per_pod: u32,
-    /// `crashLoopBackOff.maxContainerRestartPeriod`: the longest wait of a container that ends again and again.
+    /// `crashLoopBackOff.maxContainerRestartPeriod`: the maximum restart backoff of a crashing container.
     pub crash_wait: Duration,
-    /// `shutdownGracePeriod` and what goes with it: how long pods may take when the machine goes down.
+    /// `shutdownGracePeriod` and related fields: grace periods for graceful node shutdown.
     pub shutdown: Periods,
-    /// `enableSystemLogHandler`: the kubelet's port gives the files of `/var/log`.
+    /// `enableSystemLogHandler`: the kubelet API serves the files in `/var/log`.
     pub system_logs: bool,
-    /// `enableSystemLogQuery`: it looks into the journal of the machine's services, too.
+    /// `enableSystemLogQuery`: the kubelet API also queries the systemd journal.
     pub system_log_query: bool,
-    /// `podCongestionControl`: of pods' TCP within the cluster; none leaves it to each machine. Upstream has no such field.
+    /// `podCongestionControl`: the TCP congestion control for pod traffic within the cluster. `None` uses the host's
+    /// default. Mesh extension.
     pub congestion: Option<String>,
 }
 
-/// What a node keeps of its past.
+/// Retention limits for one kind of monitoring history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Kept {
-    /// For so long.
+    /// Maximum age.
     pub age: Duration,
-    /// So many bytes on disk.
+    /// Maximum size on disk, in bytes.
     pub bytes: u64,
 }
 
-/// Upstream's.
+/// Upstream's default.
 const LEASE: Duration = Duration::from_secs(40);
 
-/// A Lease has so many seconds in 32 bits; nobody waits for a node so long.
+/// `leaseDurationSeconds` is a 32-bit field, and one day is already longer than any useful value.
 const LEASE_SECONDS_MAX: u64 = 86_400;
 
-/// Upstream's; nobody may set a longer one.
+/// Upstream's default, which is also the maximum.
 const CRASH_WAIT: Duration = Duration::from_secs(300);
 
-/// It takes no lost packet for a full network.
+/// BBR does not treat packet loss as congestion.
 const CONGESTION: &str = "bbr";
 
-/// Longest name that the kernel takes for one.
+/// The kernel's maximum length for the name of a congestion control algorithm.
 const CONGESTION_NAME_MAX: usize = 15;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// Text takes a tenth of its size.
+/// Logs compress to about a tenth of their size.
 const LOGS: Kept = Kept { age: DAY.saturating_mul(3), bytes: 512 << 20 };
 
-/// A hundred pods take less than half.
+/// A hundred pods need less than half of this.
 const HISTORY: Kept = Kept { age: DAY.saturating_mul(15), bytes: 512 << 20 };
 
-/// Half a million events, or more.
+/// Enough for at least half a million Events.
 const EVENTS: Kept = Kept { age: DAY.saturating_mul(15), bytes: 128 << 20 };
 
 /// The keys for a retention time and size: their 0.1.0 names, then their current names.
@@ -127,7 +131,7 @@ fn read_congestion(fields: &Value, to: &mut Option<String>, wrong: &mut Vec<Stri
         Value::String(name) if name.len() <= CONGESTION_NAME_MAX && name.bytes().all(fits) => {
             *to = Some(name.clone()).filter(|name| !name.is_empty());
         }
-        given => wrong.push(format!(r#"podCongestionControl: {given} is neither a name as `cubic` nor """#)),
+        given => wrong.push(format!(r#"podCongestionControl: {given} must be an algorithm name such as `cubic`, or """#)),
     }
 }
 
@@ -136,7 +140,7 @@ fn read_size(fields: &Value, name: &str, to: &mut u64, wrong: &mut Vec<String>) 
         Value::Null => {}
         given => match Quantity::from_json(given).ok().and_then(|size| u64::try_from(size.value()).ok()) {
             Some(bytes) => *to = bytes,
-            None => wrong.push(format!("{name}: {given} is no size as `512Mi`")),
+            None => wrong.push(format!("{name}: {given} is not a size such as `512Mi`")),
         },
     }
 }
@@ -146,7 +150,7 @@ pub(crate) fn read_duration(fields: &Value, name: &str, to: &mut Duration, wrong
         Value::Null => {}
         given => match given.as_str().and_then(|text| text.parse::<SignedDuration>().ok()?.try_into().ok()) {
             Some(duration) => *to = duration,
-            None => wrong.push(format!("{name}: {given} is no time as `2m0s`")),
+            None => wrong.push(format!("{name}: {given} is not a duration such as `2m0s`")),
         },
     }
 }
@@ -154,9 +158,9 @@ pub(crate) fn read_duration(fields: &Value, name: &str, to: &mut Duration, wrong
 /// `containerLogMaxSize`, `containerLogMaxFiles`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogLimits {
-    /// Bytes at which a file is put aside.
+    /// File size in bytes at which a log is rotated.
     pub bytes_max: u64,
-    /// Files kept of one container, with the one being written.
+    /// Files kept per container, including the current one.
     pub files_max: usize,
 }
 
@@ -171,14 +175,14 @@ impl LogLimits {
         let mut limits = Self::default();
         read_size(fields, "containerLogMaxSize", &mut limits.bytes_max, wrong);
         if limits.bytes_max == 0 {
-            wrong.push("containerLogMaxSize: 0 leaves no room for a line".to_owned());
+            wrong.push("containerLogMaxSize: 0 is invalid, the size must be positive".to_owned());
             limits.bytes_max = Self::default().bytes_max;
         }
         match &fields["containerLogMaxFiles"] {
             Value::Null => {}
             given => match given.as_u64().and_then(|given| usize::try_from(given).ok()).filter(|given| *given > 1) {
                 Some(given) => limits.files_max = given,
-                None => wrong.push(format!("containerLogMaxFiles: {given} is no number above 1")),
+                None => wrong.push(format!("containerLogMaxFiles: {given} is not an integer greater than 1")),
             },
         }
         limits
@@ -188,11 +192,11 @@ impl LogLimits {
 /// `imageGCHighThresholdPercent`, `imageGCLowThresholdPercent`, `imageMinimumGCAge`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ImageMarks {
-    /// A disk that is so full, in percent, is made
+    /// Disk usage in percent at which garbage collection starts. 100 disables it.
     pub high: u8,
-    /// no fuller than this. 100 above means never.
+    /// Disk usage in percent that garbage collection aims for.
     pub low: u8,
-    /// An image stays for so long.
+    /// Minimum age before an image can be removed.
     pub age: Duration,
 }
 
@@ -209,13 +213,13 @@ impl ImageMarks {
             Value::Null => {}
             given => match given.as_u64().and_then(|given| u8::try_from(given).ok()).filter(|given| *given <= 100) {
                 Some(given) => *mark = given,
-                None => wrong.push(format!("{name}: {given} is no percentage")),
+                None => wrong.push(format!("{name}: {given} is not a percentage")),
             },
         };
         percent("imageGCHighThresholdPercent", &mut marks.high);
         percent("imageGCLowThresholdPercent", &mut marks.low);
         if marks.low >= marks.high {
-            wrong.push("imageGCLowThresholdPercent: it is not below imageGCHighThresholdPercent".to_owned());
+            wrong.push("imageGCLowThresholdPercent: must be less than imageGCHighThresholdPercent".to_owned());
             return Self::default();
         }
         read_duration(fields, "imageMinimumGCAge", &mut marks.age, wrong);
@@ -246,22 +250,22 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Reads a configuration, with what is wrong in it. What is right counts nevertheless.
+    /// Parses a configuration and returns it with a list of errors. Valid fields apply even if others are invalid.
     #[must_use]
     pub fn read(text: &str) -> (Self, Vec<String>) {
         let mut config = Self::default();
         if text.len() > BYTES_MAX {
-            return (config, vec![format!("it has more than {BYTES_MAX} bytes")]);
+            return (config, vec![format!("the configuration is larger than {BYTES_MAX} bytes")]);
         }
         let fields: Value = match serde_saphyr::from_str(text) {
             Ok(fields) => fields,
-            Err(error) => return (config, vec![format!("it is no YAML: {error}")]),
+            Err(error) => return (config, vec![format!("invalid YAML: {error}")]),
         };
         let mut wrong = Vec::new();
         let mut switch = |name: &str, set: &mut bool| match &fields[name] {
             Value::Null => {}
             Value::Bool(is_on) => *set = *is_on,
-            other => wrong.push(format!("{name}: {other} is neither true nor false")),
+            other => wrong.push(format!("{name}: {other} is not a boolean")),
         };
         switch("seccompDefault", &mut config.seccomp_default);
         switch("enableSystemLogHandler", &mut config.system_logs);
@@ -270,7 +274,7 @@ impl Config {
             Value::Null => &[],
             Value::Array(patterns) => patterns.as_slice(),
             other => {
-                wrong.push(format!("allowedUnsafeSysctls: {other} is no list"));
+                wrong.push(format!("allowedUnsafeSysctls: {other} is not a list"));
                 &[]
             }
         };
@@ -278,7 +282,7 @@ impl Config {
             match pattern.as_str().map(sysctls::dotted).map(|name| sysctls::check(&name).map(|()| name)) {
                 Some(Ok(pattern)) => config.allowed_unsafe_sysctls.push(pattern),
                 Some(Err(why)) => wrong.push(format!("allowedUnsafeSysctls: {why}")),
-                None => wrong.push(format!("allowedUnsafeSysctls: {pattern} is no text")),
+                None => wrong.push(format!("allowedUnsafeSysctls: {pattern} is not a string")),
             }
         }
         match &fields["evictionHard"] {
@@ -293,7 +297,7 @@ impl Config {
             Value::Null => {}
             given => match given.as_u64().and_then(|given| u32::try_from(given).ok()) {
                 Some(given) if given > 0 && given % users::IDS == 0 => config.ids_per_pod = given,
-                _ => wrong.push(format!("userNamespaces.idsPerPod: {given} is no multiple of {}", users::IDS)),
+                _ => wrong.push(format!("userNamespaces.idsPerPod: {given} is not a positive multiple of {}", users::IDS)),
             },
         }
         config.container_logs = LogLimits::read(&fields, &mut wrong);
@@ -311,7 +315,7 @@ impl Config {
         if (Duration::from_secs(1)..=CRASH_WAIT).contains(&wait) {
             config.crash_wait = wait;
         } else {
-            wrong.push(format!("crashLoopBackOff.maxContainerRestartPeriod: it is not between 1s and {CRASH_WAIT:?}"));
+            wrong.push(format!("crashLoopBackOff.maxContainerRestartPeriod: must be between 1s and {CRASH_WAIT:?}"));
         }
         config.shutdown = Periods::read(&fields, &mut wrong);
         config.logs = LOGS.read_renamed(&fields, LOG_RETENTION_KEYS, &mut wrong);
@@ -327,7 +331,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pods_have_bbr_unless_another_control_or_none_is_named() {
+    fn congestion_control_defaults_to_bbr() {
         let rows = [
             ("null", Some("bbr"), 0),
             ("cubic", Some("cubic"), 0),
@@ -371,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_right_counts_and_what_is_wrong_is_said() {
+    fn applies_valid_fields_and_reports_invalid_ones() {
         check("", false, &[], &[]);
         let whole = "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\nmaxPods: 5\n";
         check(whole, false, &[], &[]);
@@ -379,19 +383,19 @@ mod tests {
         check(both, true, &["kernel.msg*", "net.core.somaxconn"], &[]);
         let half = "seccompDefault: yes please\nallowedUnsafeSysctls: [vm.swappiness, kernel.sem]\n";
         check(half, false, &["kernel.sem"], &["seccompDefault: \"yes please\"", "\"vm.swappiness\""]);
-        check("allowedUnsafeSysctls: kernel.sem", false, &[], &["is no list"]);
+        check("allowedUnsafeSysctls: kernel.sem", false, &[], &["is not a list"]);
         check("evictionHard: {memory.available: 5 apples}", false, &[], &["evictionHard: memory.available"]);
-        check("imageGCHighThresholdPercent: 70", false, &[], &["is not below"]);
-        check("imageGCHighThresholdPercent: 170\nimageMinimumGCAge: soon", false, &[], &["no percentage", "no time"]);
+        check("imageGCHighThresholdPercent: 70", false, &[], &["must be less than"]);
+        check("imageGCHighThresholdPercent: 170\nimageMinimumGCAge: soon", false, &[], &["not a percentage", "not a duration"]);
         let (found, _) =
             Config::read("imageGCHighThresholdPercent: 50\nimageGCLowThresholdPercent: 40\nimageMinimumGCAge: 1m30s");
         assert_eq!(found.images, ImageMarks { high: 50, low: 40, age: Duration::from_secs(90) });
-        check("userNamespaces: {idsPerPod: 65537}", false, &[], &["userNamespaces.idsPerPod: 65537 is no multiple"]);
+        check("userNamespaces: {idsPerPod: 65537}", false, &[], &["userNamespaces.idsPerPod: 65537 is not a positive multiple"]);
         let (found, _) = Config::read("userNamespaces: {idsPerPod: 131072}");
         assert_eq!(found.ids_per_pod, 131_072);
         let (found, _) = Config::read("crashLoopBackOff: {maxContainerRestartPeriod: 20s}");
         assert_eq!(found.crash_wait, Duration::from_secs(20));
-        check("crashLoopBackOff: {maxContainerRestartPeriod: 10m}", false, &[], &["it is not between 1s and 300s"]);
+        check("crashLoopBackOff: {maxContainerRestartPeriod: 10m}", false, &[], &["must be between 1s and 300s"]);
         let (found, _) = Config::read("keptLogsAge: 1h\nkeptLogsSize: 2Gi");
         assert_eq!(found.logs, Kept { age: Duration::from_secs(3600), bytes: 2 << 30 });
         let (found, _) =
@@ -402,10 +406,10 @@ mod tests {
             "containerLogMaxSize: 0\ncontainerLogMaxFiles: 1\nnodeLeaseDurationSeconds: 0",
             false,
             &[],
-            &["containerLogMaxSize: 0", "containerLogMaxFiles: 1 is no number above 1", "nodeLeaseDurationSeconds: 0"],
+            &["containerLogMaxSize: 0", "containerLogMaxFiles: 1 is not an integer greater than 1", "nodeLeaseDurationSeconds: 0"],
         );
         check("keptLogsAge: -1h\nkeptLogsSize: much", false, &[], &["keptLogsAge", "keptLogsSize: \"much\""]);
-        check("a: [", false, &[], &["it is no YAML"]);
-        check(&" ".repeat(BYTES_MAX + 1), false, &[], &["more than"]);
+        check("a: [", false, &[], &["invalid YAML"]);
+        check(&" ".repeat(BYTES_MAX + 1), false, &[], &["larger than"]);
     }
 }

@@ -1,5 +1,6 @@
-//! A container's environment. Main function: [`resolve`].
-//! Spec: <https://kubernetes.io/docs/tasks/inject-data-application/define-environment-variable-container/>.
+//! Resolves a container's environment variables.
+//!
+//! See <https://kubernetes.io/docs/tasks/inject-data-application/define-environment-variable-container/>.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -23,37 +24,38 @@ pub use downward::{field, resource};
 use file::EnvFiles;
 pub use services::services;
 
-/// Why an environment cannot be made now.
+/// The reason why an environment cannot be resolved yet.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EnvError {
-    /// An object has not been looked up yet; plan again when it was.
+    /// A referenced object has not been fetched yet. Plan again once it has.
     #[error("waiting for {0}")]
     Waiting(String),
-    /// Something it refers to is not there.
+    /// A referenced object, key or field is missing or invalid.
     #[error("{0}")]
     Config(String),
 }
 
-/// Variables, and the events about those left out.
+/// The variables, and Events about those that were skipped.
 pub type Resolved = (Environment, Vec<PodEvent>);
 
-/// What variables are made from.
+/// The inputs from which variables are resolved.
 #[derive(Clone, Copy, Debug)]
 pub struct Sources<'a> {
     /// The pod.
     pub pod: &'a Pod,
-    /// Its addresses.
+    /// The pod's IP addresses.
     pub pod_ips: &'a [IpAddr],
-    /// Objects.
+    /// The API objects that the pod references.
     pub references: &'a References,
     /// The node.
     pub node: &'a NodeFacts,
 }
 
-/// All variables of a container: `envFrom`, then `env`, then those of Services; a later one of the same name wins, but for Services.
+/// Resolves a container's variables from `envFrom`, then `env`, then Services. A later variable overrides an earlier
+/// one, except that Service variables never override.
 ///
 /// # Errors
-/// Where something that is not optional is missing, or not known yet.
+/// Fails if a required reference is missing or has not been fetched yet.
 pub fn resolve(sources: &Sources<'_>, files: &EnvFiles, container: &Container) -> Result<Resolved, EnvError> {
     let pod = sources.pod;
     let all = sources.references.services.as_ref().ok_or_else(|| EnvError::Waiting("services".to_owned()))?;
@@ -87,7 +89,7 @@ pub fn resolve(sources: &Sources<'_>, files: &EnvFiles, container: &Container) -
     Ok((Environment(variables.0), events))
 }
 
-/// Names and values, in the order in which they came first.
+/// Names and values, in order of first definition.
 #[derive(Default)]
 struct Variables(Vec<(String, String)>);
 
@@ -104,7 +106,7 @@ impl Variables {
     }
 }
 
-/// Takes over a whole object; tells of the keys that are no names.
+/// Imports all keys of a ConfigMap or Secret. Returns a message that lists the keys that are not valid variable names.
 fn import(sources: &Sources<'_>, from: &EnvFrom, variables: &mut Variables) -> Result<Option<String>, EnvError> {
     let (what, object, data) = if let Some(one) = &from.config_map_ref {
         let Some(object) = config_map(sources, &one.name, one.optional)? else { return Ok(None) };
@@ -188,7 +190,7 @@ fn secret<'a>(sources: &Sources<'a>, name: &str, optional: bool) -> Result<Optio
     found(sources.references.secret(name), "secret", name, optional)
 }
 
-/// The object, or nothing if it may be absent.
+/// Returns the referenced object, or `None` if it is optional and missing.
 fn found<'a>(reference: &'a Reference, what: &str, name: &str, optional: bool) -> Result<Option<&'a Value>, EnvError> {
     match reference {
         Reference::Found(object) => Ok(Some(object)),

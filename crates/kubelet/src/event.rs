@@ -1,41 +1,41 @@
-//! Events of pods: reasons and texts as upstream's. Main type: [`PodEvent`].
+//! Pod Events, with upstream's reasons and messages.
 
 use serde_json::{Value, json};
 
 use crate::model::{Kind, Pod};
 
-/// An event to record. The recorder adds time, source and counts; equal ones are counted together.
+/// An Event to record. The recorder adds the time and source, and aggregates identical Events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodEvent {
-    /// `Warning`, or else `Normal`.
+    /// Whether the type is `Warning` rather than `Normal`.
     pub warning: bool,
-    /// As `Pulled`.
+    /// The reason, such as `Pulled`.
     pub reason: &'static str,
-    /// For people.
+    /// The human-readable message.
     pub message: String,
-    /// `involvedObject.fieldPath`, as `spec.containers{web}`; empty for the pod itself.
+    /// `involvedObject.fieldPath`, such as `spec.containers{web}`. Empty for the pod itself.
     pub field_path: String,
 }
 
 impl PodEvent {
-    /// `type`.
+    /// Returns the Event's `type`.
     #[must_use]
     pub const fn kind(&self) -> &'static str {
         if self.warning { "Warning" } else { "Normal" }
     }
 
-    /// A warning about the pod.
+    /// Creates a warning about the pod.
     #[must_use]
     pub fn warning(reason: &'static str, message: String) -> Self {
         Self::of_pod(true, reason, message)
     }
 
-    /// About the pod.
+    /// Creates an Event about the pod.
     pub(crate) fn of_pod(warning: bool, reason: &'static str, message: impl Into<String>) -> Self {
         Self { warning, reason, message: message.into(), field_path: String::new() }
     }
 
-    /// About a container.
+    /// Creates an Event about a container.
     pub(crate) fn of(
         warning: bool,
         reason: &'static str,
@@ -45,7 +45,7 @@ impl PodEvent {
         Self { warning, reason, message: message.into(), field_path: field_path(kind, name) }
     }
 
-    /// `involvedObject` of an event about a pod.
+    /// Returns the Event's `involvedObject`.
     #[must_use]
     pub fn involved_object(&self, pod: &Pod, resource_version: &str) -> Value {
         let meta = &pod.metadata;
@@ -60,7 +60,7 @@ impl PodEvent {
     }
 }
 
-/// As `spec.containers{web}`.
+/// Returns a container's field path, such as `spec.containers{web}`.
 #[must_use]
 pub fn field_path(kind: Kind, name: &str) -> String {
     format!("spec.{}{{{name}}}", kind.field())

@@ -1,5 +1,8 @@
-//! Which pods have to go for what they use of the node's disk. Main function: [`plan`]; [`measures`] says what has to be known.
-//! Spec: <https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/#local-ephemeral-storage>.
+//! Evicts pods that exceed their local ephemeral storage limits.
+//!
+//! [`required_measurements`] returns what to measure, and [`plan`] returns the pods to evict.
+//!
+//! See <https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/#local-ephemeral-storage>.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,41 +13,41 @@ use crate::{
     resources::{quantity, total::total},
 };
 
-/// `status.reason` of a pod that was evicted, and the reason of its event.
+/// The `status.reason` of an evicted pod, and the reason of its Event.
 pub const REASON: &str = "Evicted";
 
-/// Seconds that a pod which used too much has to end; upstream's number.
+/// Grace period of an evicted pod in seconds, as upstream.
 const GRACE_SECONDS: i64 = 1;
 
-/// Pods of this priority or a higher one keep the cluster going: that of `system-cluster-critical`.
+/// The priority of `system-cluster-critical`. Pods at or above it are never evicted.
 pub(crate) const CRITICAL: i64 = 2 * USER_VALUE_MAX;
 
 const STORAGE: &str = "ephemeral-storage";
 
 pub mod pressure;
 
-/// What has to be measured of a pod.
+/// The parts of a pod whose disk usage must be measured.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Measures {
     /// Volumes, by name.
     pub volumes: BTreeSet<String>,
-    /// Its containers, their logs, and its small files too.
+    /// Whether to also measure the containers, their logs and the pod's small files.
     pub containers: bool,
 }
 
-/// What a pod uses of the node's disk, in bytes. What was not measured is missing.
+/// A pod's disk usage in bytes. Parts that were not measured are absent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// Volumes, by name.
     pub volumes: BTreeMap<String, i64>,
-    /// Containers, by name: the newest attempt of each.
+    /// The latest attempt of each container, by name.
     pub containers: BTreeMap<String, ContainerUsage>,
-    /// Files of the pod's own that containers may write to, such as `/etc/hosts`.
+    /// Per-pod files that containers can write to, such as `/etc/hosts`.
     pub files: i64,
 }
 
 impl Usage {
-    /// All of it.
+    /// Returns the total usage.
     #[must_use]
     pub fn bytes(&self) -> i64 {
         let containers = self.containers.values().flat_map(|one| [&one.layer, &one.logs]);
@@ -52,47 +55,48 @@ impl Usage {
     }
 }
 
-/// What a container uses, in bytes.
+/// A container's disk usage in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ContainerUsage {
-    /// What it wrote to its root file system.
+    /// The writable layer.
     pub layer: i64,
-    /// Its logs.
+    /// The log files.
     pub logs: i64,
 }
 
-/// A pod and what it uses.
+/// A pod and its disk usage.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate<'a> {
-    /// The pod; it has not ended.
+    /// A pod that has not terminated.
     pub pod: &'a Pod,
-    /// What was measured of it.
+    /// The measured usage.
     pub usage: &'a Usage,
 }
 
-/// All that evictions follow from.
+/// The input of [`plan`].
 #[derive(Clone, Copy, Debug)]
 pub struct Input<'a> {
-    /// The pods that run.
+    /// The running pods.
     pub pods: &'a [Candidate<'a>],
-    /// Root file systems are on another disk than volumes and logs: then no container's own limit counts them.
+    /// Whether writable layers are on a different filesystem than volumes and logs. If so, they do not count toward
+    /// container limits.
     pub layers_apart: bool,
 }
 
-/// A pod that has to go.
+/// A decision to evict a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Eviction {
     /// `metadata.uid`.
     pub uid: String,
-    /// Why, in a word: `status.reason`.
+    /// `status.reason`.
     pub reason: &'static str,
-    /// Why: `status.message`.
+    /// `status.message`.
     pub message: String,
-    /// How long it may take to end.
+    /// The termination grace period.
     pub grace_seconds: i64,
 }
 
-/// What has to be measured of a pod to know whether it keeps its limits; nothing where it has none.
+/// Returns what must be measured to enforce a pod's limits. The result is empty if the pod has no limits.
 #[must_use]
 pub fn measures(pod: &Pod) -> Measures {
     let all = pod.spec.init_containers.iter().chain(&pod.spec.containers);
@@ -103,19 +107,19 @@ pub fn measures(pod: &Pod) -> Measures {
     Measures { volumes: volumes.map(|one| one.name.clone()).collect(), containers }
 }
 
-/// What has to be measured of a pod to know all that it uses.
+/// Returns what must be measured to get a pod's total disk usage.
 #[must_use]
 pub fn all(pod: &Pod) -> Measures {
     let volumes = pod.spec.volumes.iter().filter(|one| is_ephemeral(one));
     Measures { volumes: volumes.map(|one| one.name.clone()).collect(), containers: true }
 }
 
-/// Volumes that are on the node's disk and go with the pod.
+/// Returns whether a volume is on the node's disk and is deleted with the pod.
 fn is_ephemeral(volume: &Volume) -> bool {
     volume.config_map.is_some() || volume.empty_dir.as_ref().is_some_and(|dir| dir.medium.is_empty())
 }
 
-/// The pods that have to go now.
+/// Returns the pods to evict now.
 #[must_use]
 pub fn plan(input: &Input<'_>) -> Vec<Eviction> {
     let over = input.pods.iter().filter(|one| !is_critical(one.pod));
@@ -126,13 +130,13 @@ pub fn plan(input: &Input<'_>) -> Vec<Eviction> {
     over.collect()
 }
 
-/// Whether a file of the node describes it.
+/// Returns whether the pod is a static pod.
 pub(crate) fn is_own(pod: &Pod) -> bool {
     pod.metadata.annotations.contains_key("kubernetes.io/config.source")
 }
 
 pub(crate) fn is_critical(pod: &Pod) -> bool {
-    // It would not be replaced by anybody.
+    // No controller would replace an evicted static pod.
     is_own(pod) || pod.spec.priority.is_some_and(|priority| priority >= CRITICAL)
 }
 
@@ -140,7 +144,7 @@ fn exceeds(used: i64, limit: &Quantity) -> bool {
     limit.nanos() > 0 && used > limit.value()
 }
 
-/// An `emptyDir` past its `sizeLimit`.
+/// Returns the eviction message if an `emptyDir` exceeds its `sizeLimit`.
 fn volume(one: &Candidate<'_>) -> Option<String> {
     one.pod.spec.volumes.iter().find_map(|volume| {
         let limit = volume.empty_dir.as_ref()?.limit()?;
@@ -150,7 +154,7 @@ fn volume(one: &Candidate<'_>) -> Option<String> {
     })
 }
 
-/// All that the pod uses, past the sum of its limits.
+/// Returns the eviction message if the pod exceeds the sum of its limits.
 fn whole(one: &Candidate<'_>) -> Option<String> {
     let limit = total(one.pod, |one| &one.limits).remove(STORAGE)?;
     let limit = match quantity(&one.pod.spec.overhead, STORAGE) {
@@ -165,7 +169,7 @@ fn whole(one: &Candidate<'_>) -> Option<String> {
         .then(|| format!("Pod ephemeral local storage usage exceeds the total limit of containers {limit}. "))
 }
 
-/// A container past its own limit.
+/// Returns the eviction message if a container exceeds its own limit.
 fn container(one: &Candidate<'_>, layers_apart: bool) -> Option<String> {
     one.pod.spec.containers.iter().find_map(|container| {
         let limit = quantity(&container.resources.limits, STORAGE)?;
@@ -189,7 +193,7 @@ mod tests {
         json!({"name": name, "resources": {"limits": {"ephemeral-storage": limit}}})
     }
 
-    /// Volumes and containers (layer, logs) by name, in MiB.
+    /// Builds the usage of volumes and containers (layer, logs) from sizes in MiB.
     fn usage(volumes: &[(&str, i64)], containers: &[(&str, i64, i64)]) -> Usage {
         let container = |(name, layer, logs): &(&str, i64, i64)| {
             ((*name).to_owned(), ContainerUsage { layer: layer * MIB, logs: logs * MIB })
@@ -214,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_keeps_its_limit() {
+    fn enforces_empty_dir_size_limit() {
         let dir = |limit: &str| json!({"volumes": [{"name": "scratch", "emptyDir": {"sizeLimit": limit}}]});
         let message = "Usage of EmptyDir volume \"scratch\" exceeds the limit \"1Mi\". ";
         check(dir("1Mi"), &usage(&[("scratch", 5)], &[]), false, Some(message));
@@ -227,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_and_its_pod_keep_theirs() {
+    fn enforces_container_and_pod_limits() {
         let one = json!({"containers": [limited("a", "4Mi"), limited("b", "4Mi")]});
         let own = Some("Container a exceeded its local ephemeral storage limit \"4Mi\". ");
         check(one.clone(), &usage(&[], &[("a", 3, 2), ("b", 1, 0)]), false, own);
@@ -243,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_limited_is_measured() {
+    fn measures_only_what_has_a_limit() {
         let check = |spec: Value, volumes: &[&str], containers: bool| {
             let pod = Pod::read(&json!({"spec": spec})).unwrap();
             let volumes = volumes.iter().map(|name| (*name).to_owned()).collect();

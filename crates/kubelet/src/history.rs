@@ -1,4 +1,5 @@
-//! What a kubelet remembers of a pod over its own restarts. Main type: [`History`], a small JSON file beside the pod's volumes.
+//! Per-pod state that survives kubelet restarts. [`PodHistory`] is checkpointed as a small JSON file next to the pod's
+//! volumes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,78 +12,78 @@ use crate::model::Resources;
 use crate::probe::{Sort, State};
 use crate::text::later;
 
-/// The wait after the first failure of a step; doubles.
+/// Delay after a step's first failure. It doubles with each further failure.
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 
-/// The longest wait after failures of steps: a pod shall not wait long for what has come back.
+/// Maximum retry delay. It is short so that a pod recovers soon after the cause is fixed.
 pub(crate) const RETRY_MAX: Duration = Duration::from_secs(10);
 
-/// What is remembered of one pod. The default is a pod never seen.
+/// The checkpointed state of one pod. The default value describes a new pod.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct History {
-    /// When it was first seen here; `startTime`.
+    /// When this node first saw the pod. Reported as `startTime`.
     pub first_seen: Option<Timestamp>,
-    /// By container.
+    /// State by container name.
     pub containers: BTreeMap<String, ContainerHistory>,
-    /// Pulls that failed, by reference.
+    /// Pull backoff by image reference.
     pub images: BTreeMap<String, Backoff>,
-    /// Other things that failed: `volumes`, `sandbox`, `teardown`, `container/<name>`, `start/<name>`.
+    /// Backoff of other failed steps: `volumes`, `sandbox`, `teardown`, `container/<name>`, `start/<name>`.
     pub lanes: BTreeMap<String, Backoff>,
-    /// It is to end, and since when.
+    /// Set once the pod is terminating.
     pub ending: Option<Ending>,
-    /// The next sandbox's number is this at least.
+    /// The lowest attempt number for the next sandbox.
     pub sandboxes: u32,
-    /// The phase that stays, with why.
+    /// Set if the kubelet has failed the pod permanently.
     pub verdict: Option<Verdict>,
-    /// The status last planned.
+    /// The most recently computed status.
     pub last_status: Option<Value>,
-    /// Init containers have all ended well in the sandbox of this attempt.
+    /// The sandbox attempt in which all init containers succeeded.
     pub initialized: Option<u32>,
-    /// Its volumes were taken away.
+    /// Whether the volumes have been torn down.
     pub torn_down: bool,
-    /// The API was told that nothing of it is left.
+    /// Whether the pod's deletion has been confirmed to the API server.
     pub confirmed: bool,
-    /// What containers have of the node, by name; see [`crate::resize`].
+    /// Resources allocated to each container, by name. See [`crate::resize`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub allocated: BTreeMap<String, Resources>,
-    /// A resize to what the spec of this generation wants was begun.
+    /// The pod generation for which a resize has started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resizing: Option<i64>,
-    /// All its containers are to end and begin anew.
+    /// Whether all containers are being restarted (`RestartAllContainers`).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub restarting: bool,
 }
 
-/// What is remembered of a container.
+/// The checkpointed state of one container.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ContainerHistory {
-    /// The next attempt's number is this at least.
+    /// The lowest number for the next attempt.
     pub attempts: u32,
-    /// All containers have begun anew with this attempt; earlier ones do not count.
+    /// The first attempt after the last restart of all containers. Earlier attempts are ignored.
     #[serde(skip_serializing_if = "is_first")]
     pub since: u32,
-    /// Its restarts' back-off.
+    /// The restart backoff.
     pub restarts: Backoff,
-    /// Why it cannot be made now, as waiting reason and message.
+    /// The waiting reason and message, if the container cannot be created now.
     pub waiting: Option<(String, String)>,
-    /// When an event told so last.
+    /// When an Event last reported the waiting reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub told_at: Option<Timestamp>,
-    /// The newest attempt that an image was pulled for under policy `Always`.
+    /// The latest attempt for which the image was pulled under policy `Always`.
     pub pulled_for: Option<u32>,
-    /// Last words by attempt, of the newest attempts.
+    /// Termination messages of the latest attempts, by attempt.
     pub messages: BTreeMap<u32, String>,
-    /// The attempt that is to be stopped although its pod goes on, and why.
+    /// A pending stop of one attempt while the pod keeps running.
     pub stop: Option<ContainerStop>,
-    /// The attempt whose preStop hook has ended.
+    /// The attempt whose preStop hook has finished.
     pub hook_done: Option<u32>,
-    /// The attempt whose postStart hook has ended.
+    /// The attempt whose postStart hook has finished.
     pub started_hook: Option<u32>,
-    /// Its probes.
+    /// The state of each probe.
     pub probes: BTreeMap<Sort, State>,
-    /// The attempt that an event `Killing` told of.
+    /// The attempt for which a `Killing` Event was recorded.
     pub killing_told: Option<u32>,
 }
 
@@ -91,36 +92,36 @@ const fn is_first(attempt: &u32) -> bool {
     *attempt == 0
 }
 
-/// A container that is to be stopped although its pod goes on.
+/// A request to stop a container while its pod keeps running.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ContainerStop {
-    /// Which attempt.
+    /// The attempt to stop.
     pub attempt: u32,
-    /// When it is to be killed.
+    /// When the container is killed.
     pub deadline: Timestamp,
-    /// Why, for people.
+    /// The human-readable reason.
     pub message: String,
 }
 
-/// Waiting longer after each failure.
+/// Exponential backoff state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Backoff {
-    /// Failures in a row.
+    /// Consecutive failures.
     pub failures: u32,
-    /// The last one.
+    /// When the last failure happened.
     pub last_at: Option<Timestamp>,
-    /// Not before.
+    /// The earliest time for a retry.
     pub until: Option<Timestamp>,
-    /// What the last one said.
+    /// The last error message.
     pub message: String,
-    /// The wait was told of.
+    /// Whether an Event has reported the backoff.
     pub told: bool,
 }
 
 impl Backoff {
-    /// A step failed once more: the next wait is longer, but no longer than `most`.
+    /// Records a failure and doubles the delay, up to `max_delay`.
     pub(crate) fn failed(&mut self, message: &str, now: Timestamp, most: Duration) {
         let wait = RETRY_FIRST.saturating_mul(1 << self.failures.min(8)).min(most);
         let failures = self.failures.saturating_add(1);
@@ -129,23 +130,23 @@ impl Backoff {
     }
 }
 
-/// A pod that is to end.
+/// The timing of a pod's termination.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Ending {
-    /// Since when.
+    /// When termination started.
     pub since: Timestamp,
-    /// When the rest is killed.
+    /// When the remaining containers are killed.
     pub deadline: Timestamp,
-    /// The grace that the deadline came from, in seconds.
+    /// The grace period behind the deadline, in seconds.
     pub grace_seconds: i64,
 }
 
-/// A phase that stays, whatever containers do.
+/// A permanent pod failure that overrides the container states.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Verdict {
-    /// `status.reason`, as `DeadlineExceeded`.
+    /// `status.reason`, such as `DeadlineExceeded`.
     pub reason: String,
     /// `status.message`.
     pub message: String,

@@ -1,6 +1,7 @@
-//! Images: whether one has to be pulled, and how long to wait after a failure. Main function: [`decide`].
-//! Spec: <https://kubernetes.io/docs/concepts/containers/images/>; images that were pulled with credentials: KEP-2535,
-//! <https://kubernetes.io/docs/concepts/containers/images/#ensureimagepullcredentialverification>.
+//! Image pull policy and pull backoff.
+//!
+//! See <https://kubernetes.io/docs/concepts/containers/images/>. For images that were pulled with credentials
+//! (KEP-2535), see <https://kubernetes.io/docs/concepts/containers/images/#ensureimagepullcredentialverification>.
 
 use std::time::Duration;
 
@@ -9,34 +10,34 @@ use jiff::Timestamp;
 
 use crate::{history::Backoff, model::Container, observed::Image, text::later};
 
-/// The wait after the first pull that failed; doubles. Upstream's numbers.
+/// Delay after the first failed pull. It doubles with each failure, as upstream.
 pub const BACKOFF_FIRST: Duration = Duration::from_secs(10);
 
-/// The longest wait between two pulls.
+/// Maximum delay between pulls.
 pub const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
-/// Longest reference that is looked at: a host, a path of 255 and a digest.
+/// Maximum length of a reference: enough for a host, a 255-byte path and a digest.
 const REFERENCE_MAX: usize = 1_024;
 
-/// What to do about the image of a container that is to be started.
+/// What to do about the image of a container that is about to start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// It is there.
+    /// The image is available.
     Present,
-    /// Get it.
+    /// Pull the image.
     Pull,
-    /// Not now: waiting reason and message. There may be a time at which it is worth another look.
+    /// The container must wait.
     Wait {
-        /// As `ImagePullBackOff`.
+        /// The waiting reason, such as `ImagePullBackOff`.
         reason: &'static str,
-        /// For people.
+        /// The waiting message.
         message: String,
-        /// When to look again.
+        /// When to retry, if a retry can help.
         until: Option<Timestamp>,
     },
 }
 
-/// Whether the image has to be pulled. `pulled`: it was, for this attempt of the container.
+/// Decides whether to pull a container's image. `pulled` means that it was already pulled for this attempt.
 #[must_use]
 pub fn decide(
     container: &Container,
@@ -75,7 +76,7 @@ pub fn decide(
     }
 }
 
-/// `imagePullPolicy`; if unset, what the API server would have made of it.
+/// Returns `imagePullPolicy`, or the API server's default if it is unset.
 pub(crate) fn policy(container: &Container) -> &str {
     if !container.image_pull_policy.is_empty() {
         return &container.image_pull_policy;
@@ -85,7 +86,7 @@ pub(crate) fn policy(container: &Container) -> &str {
     if fixed { "IfNotPresent" } else { "Always" }
 }
 
-/// A reference without its tag, and that.
+/// Splits a reference into its name and tag.
 fn split_tag(reference: &str) -> (&str, Option<&str>) {
     match reference.rsplit_once(':') {
         Some((name, tag)) if !tag.contains('/') => (name, Some(tag)),
@@ -93,21 +94,21 @@ fn split_tag(reference: &str) -> (&str, Option<&str>) {
     }
 }
 
-/// A reference without its tag and digest: what a credential opens.
+/// Returns a reference without its tag and digest. Credentials apply per repository.
 #[must_use]
 pub fn repository(reference: &str) -> &str {
     split_tag(reference.split('@').next().unwrap_or_default()).0
 }
 
-/// What an image is in `imageID`: its repository and digest.
+/// Returns the `imageID`: the repository and digest.
 #[must_use]
 pub fn id(reference: &str, digest: &str) -> String {
     format!("{}@{digest}", repository(reference))
 }
 
-/// Remembers a pull that failed.
+/// Records a failed pull.
 pub(crate) fn failed(backoff: &mut Backoff, message: String, now: Timestamp) {
-    // Long ago is a new story.
+    // Reset the backoff if the last failure was long ago.
     if backoff.last_at.is_some_and(|last| crate::text::between(last, now) > BACKOFF_MAX * 2) {
         backoff.failures = 0;
     }
@@ -121,7 +122,7 @@ pub(crate) fn failed(backoff: &mut Backoff, message: String, now: Timestamp) {
     };
 }
 
-/// The path of an image in its registry, as registries of Docker name it; no tag.
+/// Returns the image's repository path as Docker normalizes it, without a tag.
 fn path(image: &str) -> String {
     let is_host = |first: &str| first.contains(['.', ':']) || first == "localhost" || first.to_lowercase() != first;
     let path = match image.split_once('/') {
@@ -132,8 +133,8 @@ fn path(image: &str) -> String {
     path.split(':').next().unwrap_or_default().to_owned()
 }
 
-/// Whether a text is a reference: `[host[:port]/]path[:tag][@digest]`.
-/// Spec: <https://github.com/distribution/reference>.
+/// Returns whether `text` is a valid reference: `[host[:port]/]path[:tag][@digest]`. See
+/// <https://github.com/distribution/reference>.
 fn is_reference(text: &str) -> bool {
     if text.is_empty() || text.len() > REFERENCE_MAX {
         return false;
@@ -171,7 +172,8 @@ fn is_name(name: &str) -> bool {
     host && path.split('/').all(is_component)
 }
 
-/// Lower case letters and digits, with separators within: one dot, one or two underscores, any number of dashes.
+/// Returns whether a path component is valid: lowercase letters and digits, separated by one dot, one or two
+/// underscores, or any number of dashes.
 fn is_component(component: &str) -> bool {
     let plain = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let bytes = component.as_bytes();
@@ -187,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn references_are_told_from_other_texts() {
+    fn validates_references() {
         for good in [
             "busybox",
             "busybox:1.36",
@@ -205,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn policies_decide() {
+    fn follows_pull_policy() {
         let now: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
         let check = |image: &str, policy: &str, present: bool, pulled: bool, expect: &str| {
             let container = Container { image: image.into(), image_pull_policy: policy.into(), ..Container::default() };
@@ -239,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_withheld_counts_as_absent_until_it_was_pulled() {
+    fn withheld_image_counts_as_absent_until_pulled() {
         let now: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
         let found = Image { withheld: true, ..Image::default() };
         let check = |policy: &str, pulled: bool, expect: &str| {
@@ -254,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_double_up_to_five_minutes() {
+    fn backoff_doubles_up_to_five_minutes() {
         let start: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
         let (mut backoff, mut now) = (Backoff::default(), start);
         let mut waits = Vec::new();
@@ -273,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_is_repository_and_digest() {
+    fn image_id_is_repository_and_digest() {
         assert_eq!(id("docker.io/library/busybox:latest", "sha256:1"), "docker.io/library/busybox@sha256:1");
         assert_eq!(id("r:5000/a@sha256:1", "sha256:1"), "r:5000/a@sha256:1");
     }

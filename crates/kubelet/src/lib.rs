@@ -1,9 +1,11 @@
-//! What a node agent does, decided without a clock or I/O: [`pod::plan`] compares a pod with what runs and says which
-//! steps come next and what its status is; [`node`] says whether a pod fits and how the node is.
+//! The kubelet's decision logic, with no clock or I/O. [`pod::plan`] compares a pod with what is running and returns
+//! the next steps and the pod's status. [`node`] handles pod admission and node status.
 //!
-//! Spec: the kubelet of Kubernetes 1.36, <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>. Everything follows
-//! from what is observed and from [`History`]: an agent that restarts goes on where the old one ended.
-//! Leaves out: running the steps (`actors`); volumes that need a driver.
+//! Follows the kubelet of Kubernetes 1.36: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>. Every
+//! decision is derived from the observed state and the persisted [`PodHistory`], so a restarted kubelet resumes where
+//! the previous one stopped.
+//!
+//! The `kubelet` crate executes the steps.
 
 pub mod accounts;
 pub mod config;

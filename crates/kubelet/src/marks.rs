@@ -1,6 +1,6 @@
-//! From where on a node is short of something. Main type: [`Marks`].
-//! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/#hard-eviction-thresholds>. Leaves out: soft
-//! thresholds, and what is to be reclaimed beyond them.
+//! Hard eviction thresholds. Soft thresholds and minimum reclaim are not implemented.
+//!
+//! See <https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/#hard-eviction-thresholds>.
 
 use std::collections::BTreeMap;
 
@@ -9,25 +9,25 @@ use serde_json::Value;
 
 use crate::node::Facts;
 
-/// What may run short.
+/// An eviction signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Signal {
-    /// Bytes of memory.
+    /// `memory.available`.
     Memory,
-    /// Bytes of the disk that pods write to.
+    /// `nodefs.available`: free bytes on the filesystem that pods write to.
     Disk,
-    /// Its inodes.
+    /// `nodefs.inodesFree`.
     Inodes,
-    /// Bytes of the disk that images and containers' layers are on, where that is another.
+    /// `imagefs.available`: free bytes on the filesystem for images and writable layers, if it is separate.
     ImageDisk,
-    /// Its inodes.
+    /// `imagefs.inodesFree`.
     ImageInodes,
-    /// Process ids.
+    /// `pid.available`.
     Pids,
 }
 
-/// Signals as upstream names them, what of them pods are told, and what is to be left by default. Of process ids upstream wants none to
-/// be left; without any nothing can be repaired.
+/// For each signal: upstream's name, the resource name used in messages, and the default threshold. Upstream has no
+/// default for PIDs, but a node without free PIDs cannot be repaired.
 const SIGNALS: [(&str, Signal, &str, Mark); 6] = [
     ("memory.available", Signal::Memory, "memory", Mark::Amount(100 << 20)),
     ("nodefs.available", Signal::Disk, "ephemeral-storage", Mark::Thousandths(100)),
@@ -37,17 +37,17 @@ const SIGNALS: [(&str, Signal, &str, Mark); 6] = [
     ("pid.available", Signal::Pids, "pids", Mark::Thousandths(50)),
 ];
 
-/// How much is to be left.
+/// The minimum amount of a resource that must stay free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mark {
-    /// So much.
+    /// An absolute amount.
     Amount(i64),
-    /// So much of all there is.
+    /// A share of the capacity, in thousandths.
     Thousandths(u32),
 }
 
 impl Mark {
-    /// Of `all`.
+    /// Returns the threshold for a capacity of `all`.
     #[must_use]
     pub fn of(self, all: i64) -> i64 {
         match self {
@@ -56,7 +56,7 @@ impl Mark {
         }
     }
 
-    /// `10%`, `100Mi`.
+    /// Parses a threshold such as `10%` or `100Mi`.
     fn read(text: &str) -> Option<Self> {
         let Some(percent) = text.strip_suffix('%') else {
             return text
@@ -66,12 +66,12 @@ impl Mark {
                 .filter(|mark| mark.of(0) >= 0);
         };
         let part = percent.trim().parse::<f64>().ok().filter(|percent| (0.0..=100.0).contains(percent))?;
-        // Within 0 and 1000 by now.
+        // The value is between 0 and 1000, so the cast is safe.
         Some(Self::Thousandths((part * 10.0).round() as u32))
     }
 }
 
-/// What is to be left of everything.
+/// The threshold of each signal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Marks(BTreeMap<Signal, Mark>);
 
@@ -81,61 +81,61 @@ impl Default for Marks {
     }
 }
 
-/// A node is short of something.
+/// A threshold that has been crossed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shortage {
-    /// Of what.
+    /// The starved signal.
     pub signal: Signal,
-    /// How much was to be left.
+    /// The threshold.
     pub least: i64,
-    /// How much is.
+    /// The available amount.
     pub free: i64,
 }
 
 impl Shortage {
-    /// As messages name it.
+    /// Returns the resource name used in messages.
     #[must_use]
     pub fn resource(&self) -> &'static str {
         SIGNALS.iter().find(|(_, signal, ..)| *signal == self.signal).map_or("", |(_, _, resource, _)| resource)
     }
 
-    /// Whether it is of a disk, where removing files helps.
+    /// Returns whether the signal is about a disk, so that removing files helps.
     #[must_use]
     pub fn is_of_disk(&self) -> bool {
         !matches!(self.signal, Signal::Memory | Signal::Pids)
     }
 }
 
-/// An amount as people read it.
+/// Formats an amount as a binary quantity.
 #[must_use]
 pub fn amount(count: i64) -> String {
     Quantity::from_nanos(i128::from(count) * 1_000_000_000, Format::BinarySi).to_string()
 }
 
 impl Marks {
-    /// Those of `evictionHard`. As upstream has it, what is not named there is not looked at.
+    /// Parses `evictionHard`. As upstream, signals that are not listed have no threshold.
     ///
     /// # Errors
-    /// What cannot be read.
+    /// Fails if a signal is unknown or a value is malformed.
     pub fn read(all: &Value) -> Result<Self, String> {
-        let all = all.as_object().ok_or_else(|| format!("{all} is no map"))?;
+        let all = all.as_object().ok_or_else(|| format!("{all} is not a map"))?;
         let mut marks = BTreeMap::new();
         for (name, value) in all {
             let known = SIGNALS.iter().find(|(known, ..)| known == name);
-            let (_, signal, ..) = known.ok_or_else(|| format!("{name} is no signal that is known"))?;
-            let mark = value.as_str().and_then(Mark::read).ok_or_else(|| format!("{name}: {value} is no amount"))?;
+            let (_, signal, ..) = known.ok_or_else(|| format!("{name} is not a known eviction signal"))?;
+            let mark = value.as_str().and_then(Mark::read).ok_or_else(|| format!("{name}: {value} is not a quantity or percentage"))?;
             marks.insert(*signal, mark);
         }
         Ok(Self(marks))
     }
 
-    /// How much is to be left of `all`.
+    /// Returns a signal's threshold for a capacity of `all`.
     #[must_use]
     pub fn left(&self, signal: Signal, all: i64) -> i64 {
         self.0.get(&signal).map_or(0, |mark| mark.of(all))
     }
 
-    /// What a machine is short of: memory first, which runs out quickest.
+    /// Returns the crossed thresholds. Memory comes first, because it runs out fastest.
     #[must_use]
     pub fn shortages(&self, facts: &Facts) -> Vec<Shortage> {
         let count = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
@@ -175,13 +175,13 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_short_of_what_falls_below_its_mark() {
+    fn reports_signals_below_their_threshold() {
         check(json!({}), Ok(&[]));
         check(json!({"memory.available": "2Gi", "nodefs.available": "5%"}), Ok(&[(Signal::Memory, 2 << 30)]));
         check(json!({"memory.available": "500Mi", "nodefs.available": "7.5%"}), Ok(&[(Signal::Disk, 75)]));
-        check(json!({"memory.free": "1"}), Err("memory.free is no signal that is known"));
-        check(json!({"memory.available": "lots"}), Err("memory.available: \"lots\" is no amount"));
-        check(json!({"memory.available": "101%"}), Err("memory.available: \"101%\" is no amount"));
+        check(json!({"memory.free": "1"}), Err("memory.free is not a known eviction signal"));
+        check(json!({"memory.available": "lots"}), Err("memory.available: \"lots\" is not a quantity or percentage"));
+        check(json!({"memory.available": "101%"}), Err("memory.available: \"101%\" is not a quantity or percentage"));
         assert_eq!(amount(100 << 20), "100Mi");
     }
 }

@@ -1,7 +1,8 @@
-//! The parts of a Pod that a kubelet uses, read from the stored object; fields it does not use are ignored.
+//! The fields of a Pod that the kubelet uses, deserialized from the stored object. Other fields are ignored.
 //!
-//! Main type: [`Pod`]. Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/>.
-//! Leaves out: checks and defaults, which the API server has done; what only a scheduler reads is in [`crate::node`].
+//! Validation and defaulting are left to the API server. Scheduling fields are evaluated in [`crate::node`].
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/>.
 
 use std::collections::BTreeMap;
 
@@ -29,11 +30,11 @@ pub use volume::{
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Pod {
-    /// Who it is.
+    /// The object metadata.
     pub metadata: Metadata,
-    /// What is wanted.
+    /// The desired state.
     pub spec: PodSpec,
-    /// What was last told about it, as stored; null if nothing.
+    /// The stored status, or null if there is none.
     pub status: Value,
 }
 
@@ -41,21 +42,21 @@ pub struct Pod {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Metadata {
-    /// Name.
+    /// The pod's name.
     pub name: String,
-    /// Namespace.
+    /// The pod's namespace.
     pub namespace: String,
-    /// Uid.
+    /// The pod's UID.
     pub uid: String,
-    /// As it was when it was read: a revision of the store.
+    /// The store revision of this copy of the pod.
     pub resource_version: String,
     /// Generation, copied to `observedGeneration`.
     pub generation: i64,
-    /// When it was made.
+    /// When the pod was created.
     pub creation_timestamp: Option<Timestamp>,
-    /// When its grace period ends; set once deletion has begun.
+    /// When the grace period ends. Set once deletion has started.
     pub deletion_timestamp: Option<Timestamp>,
-    /// Seconds of grace of that deletion.
+    /// The grace period of the deletion, in seconds.
     pub deletion_grace_period_seconds: Option<i64>,
     /// Labels.
     pub labels: BTreeMap<String, String>,
@@ -63,15 +64,15 @@ pub struct Metadata {
     pub annotations: BTreeMap<String, String>,
 }
 
-/// When containers that ended are started again.
+/// When exited containers are restarted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestartPolicy {
-    /// Always.
+    /// Restart after every exit.
     #[default]
     Always,
-    /// If they failed.
+    /// Restart after a failure.
     OnFailure,
-    /// Not at all.
+    /// Never restart.
     Never,
 }
 
@@ -79,74 +80,74 @@ pub enum RestartPolicy {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PodSpec {
-    /// Which node it is bound to.
+    /// The node that the pod is bound to.
     pub node_name: String,
-    /// Run to their end, in order, before the others.
+    /// Containers that run to completion, in order, before the others start.
     pub init_containers: Vec<Container>,
-    /// Run at the same time.
+    /// The main containers.
     pub containers: Vec<Container>,
-    /// Added by users who debug; never restarted.
+    /// Debug containers, which are never restarted.
     pub ephemeral_containers: Vec<Container>,
-    /// For all containers without one of their own.
+    /// The policy for containers that do not set one.
     pub restart_policy: RestartPolicy,
     /// Volumes.
     pub volumes: Vec<Volume>,
-    /// Claims of devices, as stored.
+    /// Dynamic resource allocation claims, as stored.
     pub resource_claims: Vec<Value>,
-    /// Seconds between asking a container to end and killing it; 30 if unset.
+    /// Seconds between the stop signal and SIGKILL. Defaults to 30.
     pub termination_grace_period_seconds: Option<i64>,
-    /// Seconds from the start after which the pod fails.
+    /// Seconds after its start at which the pod fails.
     pub active_deadline_seconds: Option<i64>,
     /// `ClusterFirst`, `ClusterFirstWithHostNet`, `Default` or `None`.
     pub dns_policy: String,
-    /// Added to what the policy gives.
+    /// DNS settings that are merged with those of the policy.
     pub dns_config: Option<DnsConfig>,
-    /// Use the node's network.
+    /// Use the host's network namespace.
     pub host_network: bool,
-    /// Use the node's process namespace.
+    /// Use the host's PID namespace.
     #[serde(rename = "hostPID")]
     pub host_pid: bool,
-    /// Use the node's IPC namespace.
+    /// Use the host's IPC namespace.
     #[serde(rename = "hostIPC")]
     pub host_ipc: bool,
-    /// Containers see each other's processes.
+    /// Share one PID namespace between the containers.
     pub share_process_namespace: bool,
-    /// Its users are the host's; true if unset.
+    /// Use the host's user namespace. Defaults to true.
     pub host_users: Option<bool>,
-    /// The RuntimeClass that is to run it.
+    /// The RuntimeClass that runs the pod.
     pub runtime_class_name: String,
-    /// Host name; the pod's name if empty.
+    /// The hostname. Defaults to the pod's name.
     pub hostname: String,
-    /// The domain below the namespace's that the host name is in.
+    /// The subdomain in the pod's fully qualified domain name.
     pub subdomain: String,
-    /// The host name is the whole domain name.
+    /// Use the fully qualified domain name as the hostname.
     #[serde(rename = "setHostnameAsFQDN")]
     pub set_hostname_as_fqdn: bool,
-    /// The host name, over all else.
+    /// A hostname that takes precedence over all other settings.
     pub hostname_override: Option<String>,
-    /// Lines for `/etc/hosts`.
+    /// Additional entries for `/etc/hosts`.
     pub host_aliases: Vec<HostAlias>,
-    /// Security of the whole pod.
+    /// Pod-level security settings.
     pub security_context: PodSecurityContext,
-    /// Resources of the whole pod.
+    /// Pod-level resources.
     pub resources: Option<Resources>,
-    /// Tell containers of Services by environment variables; true if unset.
+    /// Inject Service environment variables. Defaults to true.
     pub enable_service_links: Option<bool>,
-    /// Further conditions of readiness.
+    /// Additional conditions for readiness.
     pub readiness_gates: Vec<ReadinessGate>,
-    /// Secrets that open registries.
+    /// Secrets with registry credentials.
     pub image_pull_secrets: Vec<ObjectRef>,
-    /// Who the pod is to the API.
+    /// The pod's service account.
     pub service_account_name: String,
-    /// Who matters more is the last to go.
+    /// The priority. Pods with a higher priority are evicted last.
     pub priority: Option<i64>,
-    /// Which nodes it may be on, by their labels.
+    /// Labels that the node must have.
     pub node_selector: BTreeMap<String, String>,
-    /// Rules about nodes and other pods, as stored.
+    /// Affinity rules, as stored.
     pub affinity: Value,
-    /// Which taints it bears, as stored.
+    /// Tolerations, as stored.
     pub tolerations: Vec<Value>,
-    /// What the runtime itself needs.
+    /// The resource overhead of the RuntimeClass.
     pub overhead: BTreeMap<String, Value>,
 }
 
@@ -154,11 +155,11 @@ pub struct PodSpec {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct DnsConfig {
-    /// Servers.
+    /// Name servers.
     pub nameservers: Vec<String>,
-    /// Domains to look in.
+    /// Search domains.
     pub searches: Vec<String>,
-    /// Options.
+    /// Resolver options.
     pub options: Vec<DnsOption>,
 }
 
@@ -166,40 +167,40 @@ pub struct DnsConfig {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct DnsOption {
-    /// As `ndots`.
+    /// The name, such as `ndots`.
     pub name: String,
-    /// As `5`.
+    /// The value, such as `5`.
     pub value: Option<String>,
 }
 
-/// A line of `/etc/hosts`.
+/// An entry of `/etc/hosts`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct HostAlias {
-    /// Address.
+    /// The IP address.
     pub ip: String,
-    /// Its names.
+    /// The hostnames for the address.
     pub hostnames: Vec<String>,
 }
 
-/// A condition that somebody else sets.
+/// A readiness condition that another component sets.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ReadinessGate {
-    /// Its type.
+    /// The condition's type.
     pub condition_type: String,
 }
 
 impl Pod {
-    /// Reads a stored Pod.
+    /// Deserializes a stored Pod.
     ///
     /// # Errors
-    /// Where a field that is used has another type; the API server lets none of those in.
+    /// Fails if a field has the wrong type, which the API server does not allow.
     pub fn read(object: &Value) -> Result<Self, serde_json::Error> {
         if has_null(object) { Self::deserialize(without_nulls(object)) } else { Self::deserialize(object) }
     }
 
-    /// Every container: init, main, ephemeral, in that order.
+    /// Returns the init, main and ephemeral containers, in that order.
     pub fn all_containers(&self) -> impl Iterator<Item = (Kind, &Container)> {
         let spec = &self.spec;
         let init = spec.init_containers.iter().map(|one| (Kind::Init, one));
@@ -207,7 +208,7 @@ impl Pod {
         init.chain(main).chain(spec.ephemeral_containers.iter().map(|one| (Kind::Ephemeral, one)))
     }
 
-    /// The container of a name.
+    /// Returns the container with the given name.
     #[must_use]
     pub fn container(&self, name: &str) -> Option<(Kind, &Container)> {
         self.all_containers().find(|(_, one)| one.name == name)
@@ -222,7 +223,7 @@ fn has_null(value: &Value) -> bool {
     }
 }
 
-/// Null is absent to the API; to serde it would be another type.
+/// Removes null fields. The API treats null as absent, but serde would report a type error.
 fn without_nulls(value: &Value) -> Value {
     match value {
         Value::Object(fields) => {
@@ -234,10 +235,10 @@ fn without_nulls(value: &Value) -> Value {
     }
 }
 
-/// Which list of the spec a container is in.
+/// The list of the pod spec that a container is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// `initContainers`, those that restart included.
+    /// `initContainers`, including sidecars.
     Init,
     /// `containers`.
     Main,
@@ -246,7 +247,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The field of the spec.
+    /// Returns the name of the spec field.
     #[must_use]
     pub const fn field(self) -> &'static str {
         match self {

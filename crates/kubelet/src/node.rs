@@ -1,5 +1,6 @@
-//! The node: whether a pod fits, what can be allocated, how it is. Main functions: [`admit`], [`plan`].
-//! Spec: <https://kubernetes.io/docs/concepts/architecture/nodes/>.
+//! Node-level logic: pod admission ([`admit()`]), and the node's capacity and conditions ([`plan`]).
+//!
+//! See <https://kubernetes.io/docs/concepts/architecture/nodes/>.
 
 use std::collections::BTreeMap;
 

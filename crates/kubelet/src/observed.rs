@@ -1,4 +1,4 @@
-//! What is, as an actor sees it. Main type: [`Observed`]; sandboxes and containers mirror those of crate `runtime`.
+//! The observed state of a pod on the node. The sandbox and container types mirror those of `container-runtime`.
 
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, sync::Arc};
 
@@ -8,46 +8,46 @@ use serde_json::Value;
 
 use crate::{Config, root::Root};
 
-/// All that a plan for one pod has to know about the machine.
+/// Everything that the planner needs to know about one pod's state on the node.
 #[derive(Clone, Debug, Default)]
 pub struct Observed {
     /// The pod's sandboxes, all attempts.
     pub sandboxes: Vec<Sandbox>,
     /// The pod's containers, all attempts.
     pub containers: Vec<Container>,
-    /// The pod's network, once attached; `None` for the host's.
+    /// The pod's network, once attached. `None` for host networking.
     pub network: Option<Network>,
-    /// How far its volumes are.
+    /// The state of the pod's volumes.
     pub volumes: Volumes,
-    /// Drivers hold devices ready for it.
+    /// Whether DRA drivers have devices prepared for the pod.
     pub has_devices: bool,
-    /// Devices that containers have of plugins, and how these say that they are (`Healthy`, `Unhealthy`, `Unknown`): by container,
-    /// resource and id.
+    /// The health (`Healthy`, `Unhealthy`, `Unknown`) of allocated device plugin devices, by container, resource and
+    /// device ID.
     pub devices: BTreeMap<String, BTreeMap<String, BTreeMap<String, &'static str>>>,
-    /// Images that are present, by the reference that the spec has, as written there; absent ones are missing here.
+    /// The images that are present, keyed by the reference exactly as written in the spec.
     pub images: BTreeMap<String, Image>,
-    /// Tokens in its volumes, by [`crate::volume::TokenRequest::key`].
+    /// Service account tokens in the pod's volumes, by [`crate::volume::TokenRequest::key`].
     pub tokens: BTreeMap<String, Token>,
 }
 
 /// A pod's network.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Network {
-    /// Where its namespace is mounted.
+    /// The mount point of the network namespace.
     pub namespace: PathBuf,
-    /// Its addresses, the first family first.
+    /// The pod's IP addresses, primary family first.
     pub addresses: Vec<IpAddr>,
 }
 
-/// How far a pod's volumes are.
+/// The state of a pod's volumes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Volumes {
-    /// Nothing is known: not prepared by this process, or taken away.
+    /// Not prepared by this process, or already torn down.
     #[default]
     Absent,
-    /// They are as the step with this fingerprint said.
+    /// Prepared to match a volume set.
     Ready {
-        /// [`crate::volume::VolumeSet::fingerprint`] of the newest step that was carried out.
+        /// The [`crate::volume::VolumeSet::fingerprint`] of the last completed step.
         fingerprint: u64,
     },
 }
@@ -55,15 +55,16 @@ pub enum Volumes {
 /// An image that is present.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Image {
-    /// Its full reference, as `docker.io/library/busybox:latest`.
+    /// The full reference, such as `docker.io/library/busybox:latest`.
     pub reference: String,
-    /// Digest of its manifest, as `sha256:...`.
+    /// The manifest digest, as `sha256:...`.
     pub digest: String,
-    /// Bytes of its layers as they are stored.
+    /// The stored size of its layers, in bytes.
     pub size: u64,
-    /// `User` of its configuration, as written: `user`, `user:group`, names or numbers; empty is root.
+    /// `User` from the image configuration: `user` or `user:group`, by name or ID. Empty means root.
     pub user: String,
-    /// It was pulled with credentials that this pod has not shown: for it, it is to be pulled anew.
+    /// Whether the image was pulled with credentials that this pod has not presented. If so, the pod must pull it
+    /// again.
     pub withheld: bool,
 }
 
@@ -76,7 +77,7 @@ impl From<container_types::Image> for Image {
     }
 }
 
-/// Why a container did not start, in the words of upstream's runtimes.
+/// Rewords a start error to match upstream's runtimes.
 #[must_use]
 pub fn start_error(message: &str) -> String {
     match message.starts_with("failed to create shim task") {
@@ -85,28 +86,28 @@ pub fn start_error(message: &str) -> String {
     }
 }
 
-/// When a token in a volume was issued and when it ends.
+/// The validity period of a service account token in a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Token {
-    /// Issued.
+    /// When the token was issued.
     pub issued_at: Timestamp,
-    /// Ends.
+    /// When the token expires.
     pub expires_at: Timestamp,
 }
 
-/// What is known of an object that a pod refers to.
+/// The lookup state of an object that a pod references.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Reference {
-    /// Not yet looked up; a plan waits for it.
+    /// Not fetched yet. The plan waits for it.
     #[default]
     Unknown,
-    /// It is not there.
+    /// The object does not exist.
     Missing,
-    /// It is there, as stored.
+    /// The stored object.
     Found(Arc<Value>),
 }
 
-/// The objects that a pod refers to. [`crate::volume::references`] says which.
+/// The objects that a pod references, as listed by [`crate::volume::references`].
 #[derive(Clone, Debug, Default)]
 pub struct References {
     /// ConfigMaps of the pod's namespace, by name.
@@ -115,73 +116,74 @@ pub struct References {
     pub secrets: BTreeMap<String, Reference>,
     /// PersistentVolumeClaims of the pod's namespace, by name.
     pub claims: BTreeMap<String, Reference>,
-    /// The PersistentVolumes that these are bound to, by name.
+    /// The PersistentVolumes that the claims are bound to, by name.
     pub volumes: BTreeMap<String, Reference>,
-    /// Services of the pod's namespace and `default/kubernetes`, as stored; `None` while not known.
+    /// The Services of the pod's namespace and `default/kubernetes`. `None` until they are fetched.
     pub services: Option<Vec<Arc<Value>>>,
 }
 
 impl References {
-    /// A ConfigMap.
+    /// Looks up a ConfigMap.
     #[must_use]
     pub fn config_map(&self, name: &str) -> &Reference {
         self.config_maps.get(name).unwrap_or(&Reference::Unknown)
     }
 
-    /// A PersistentVolumeClaim.
+    /// Looks up a PersistentVolumeClaim.
     #[must_use]
     pub fn claim(&self, name: &str) -> &Reference {
         self.claims.get(name).unwrap_or(&Reference::Unknown)
     }
 
-    /// A PersistentVolume.
+    /// Looks up a PersistentVolume.
     #[must_use]
     pub fn volume(&self, name: &str) -> &Reference {
         self.volumes.get(name).unwrap_or(&Reference::Unknown)
     }
 
-    /// A Secret.
+    /// Looks up a Secret.
     #[must_use]
     pub fn secret(&self, name: &str) -> &Reference {
         self.secrets.get(name).unwrap_or(&Reference::Unknown)
     }
 }
 
-/// Facts about the node that plans for pods need. The same for all pods, but for a pod's own folders, which follow from these.
+/// Node settings that the planner needs. They are the same for all pods, and each pod's directories are derived from
+/// them.
 #[derive(Clone, Debug, Default)]
 pub struct NodeFacts {
     /// Name of the Node object.
     pub name: String,
-    /// Addresses of the node, the first family first; `hostIPs`.
+    /// The node's IP addresses, primary family first. Reported as `hostIPs`.
     pub addresses: Vec<IpAddr>,
-    /// Folder of all pods' folders: volumes and small files of a pod are in `<pods_dir>/<uid>`.
+    /// The parent of all pod directories. A pod's volumes and small files are in `<pods_dir>/<uid>`.
     pub pods_dir: PathBuf,
-    /// Folder of the volumes that outlive their pods: `<volumes_dir>/<handle>`.
+    /// The directory for volumes that outlive their pods: `<volumes_dir>/<handle>`.
     pub volumes_dir: PathBuf,
-    /// Where plugins and drivers expect a kubelet.
+    /// The kubelet root directory that plugins and drivers expect.
     pub root: Root,
-    /// Folder of the logs: a container's is `<logs_dir>/<namespace>_<name>_<uid>/<container>/<attempt>.log`.
+    /// The log directory. A container logs to `<logs_dir>/<namespace>_<name>_<uid>/<container>/<attempt>.log`.
     pub logs_dir: PathBuf,
-    /// The cgroup that holds all pods' cgroups, absolute, as `/mesh/n1/kubepods`.
+    /// The absolute path of the parent of all pod cgroups, such as `/mesh/n1/kubepods`.
     pub cgroup_root: PathBuf,
-    /// Bytes of memory.
+    /// Total memory in bytes.
     pub memory_bytes: i64,
-    /// `allocatable` of the node, quantities by resource; default limits of downward resources.
+    /// The node's `allocatable` resources. The downward API uses them as default limits.
     pub allocatable: BTreeMap<String, Value>,
-    /// Most processes of a pod's container; `None` is no bound.
+    /// The PID limit of each container. `None` means unlimited.
     pub pids_max: Option<i64>,
-    /// Addresses of the cluster's DNS.
+    /// The cluster DNS addresses.
     pub cluster_dns: Vec<IpAddr>,
-    /// As `cluster.local`.
+    /// The cluster domain, such as `cluster.local`.
     pub cluster_domain: String,
-    /// Text of the node's own `/etc/resolv.conf`.
+    /// The contents of the host's `/etc/resolv.conf`.
     pub resolv_conf: String,
-    /// Text of the node's own `/etc/hosts`.
+    /// The contents of the host's `/etc/hosts`.
     pub hosts: String,
-    /// The node's host name.
+    /// The node's hostname.
     pub hostname: String,
-    /// The runtime's name before a container's id; `containerd`.
+    /// The runtime name that prefixes container IDs, such as `containerd`.
     pub runtime: String,
-    /// What is set for all nodes.
+    /// The cluster-wide kubelet configuration.
     pub config: Config,
 }

@@ -1,7 +1,9 @@
-//! One pod: what to do next and what its status is. Main function: [`plan`].
+//! The pod sync logic: [`plan`] computes one pod's next steps and its status.
 //!
-//! Level-triggered: the same input gives the same plan, and a plan whose steps are under way may be made again.
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>.
+//! Planning is level-triggered. The same input gives the same plan, and it is safe to plan again while steps are in
+//! flight.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>.
 
 use std::collections::BTreeSet;
 
@@ -38,55 +40,56 @@ mod tests;
 
 use run::Run;
 
-/// All that a plan follows from.
+/// The input of [`plan`].
 #[derive(Clone, Copy, Debug)]
 pub struct Input<'a> {
-    /// The pod, as read by [`Pod::read`] from the newest object known.
+    /// The latest known version of the pod, parsed by [`Pod::read`].
     pub pod: &'a Pod,
-    /// What is.
+    /// The observed state on the node.
     pub observed: &'a Observed,
-    /// What was remembered with the plan before; the default for a pod never seen.
+    /// The history from the previous plan, or the default for a new pod.
     pub history: &'a History,
-    /// What came of steps since the plan before, oldest first.
+    /// The results of steps since the previous plan, oldest first.
     pub results: &'a [StepResult],
-    /// Lanes in flight.
+    /// The keys of the step sequences in flight.
     pub in_flight: &'a BTreeSet<LaneKey>,
-    /// Objects the pod refers to.
+    /// The objects that the pod references.
     pub references: &'a References,
     /// The node.
     pub node: &'a NodeFacts,
-    /// [`crate::node::admit`] refused it; asked for when the pod is first seen.
+    /// The rejection from [`crate::node::admit`], which runs when the pod is first seen.
     pub refused: Option<&'a Verdict>,
-    /// Why it does not get what its spec wanted: `pod` has what it gets. See [`crate::resize`].
+    /// Set if a resize is pending. `pod` then carries the allocated resources. See [`crate::resize`].
     pub pending: Option<&'a Pending>,
-    /// It has to go, as [`crate::eviction::plan`] says.
+    /// Set if the pod must be evicted. See [`crate::eviction::plan`].
     pub evicted: Option<&'a Eviction>,
-    /// The time.
+    /// The current time.
     pub now: Timestamp,
 }
 
-/// What to do next.
+/// The next actions for a pod.
 ///
-/// In this order: keep [`Self::history`] (on disk if [`Self::persist`]), record the events, write the status, start the lanes.
+/// Apply them in this order: store [`Self::history`] (on disk if [`Self::persist`]), record the Events, write the
+/// status, and start the step sequences.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
-    /// To be started, unless one of the key is in flight; see [`Lane::deadline`].
+    /// Step sequences to start, unless one with the same key is in flight. See [`StepSequence::deadline`].
     pub lanes: Vec<Lane>,
-    /// To be recorded.
+    /// Events to record.
     pub events: Vec<PodEvent>,
-    /// The whole of `.status`, where it differs from the pod's.
+    /// The complete `.status`, if it differs from the pod's.
     pub status: Option<Value>,
-    /// To be remembered; replaces the input's.
+    /// The updated history, which replaces the input's.
     pub history: History,
-    /// Something in it has changed that has to survive a restart.
+    /// Whether the history has a change that must survive a restart.
     pub persist: bool,
-    /// Plan again then, if nothing else happens.
+    /// When to plan again if nothing else triggers it.
     pub wake_at: Option<Timestamp>,
-    /// Nothing is left to do for it, here or at the API: it can be forgotten with its history and folder. Only after a deletion.
+    /// Whether the pod is deleted and fully cleaned up, so that its history and directory can be removed.
     pub finished: bool,
 }
 
-/// What to do next for a pod.
+/// Computes the next actions for a pod.
 #[must_use]
 pub fn plan(input: &Input<'_>) -> Plan {
     let mut run = Run::new(input);
@@ -116,7 +119,7 @@ pub fn plan(input: &Input<'_>) -> Plan {
     run.into_plan(status)
 }
 
-/// What has to be known before all else.
+/// Updates the history from the input before anything is planned.
 fn remember(run: &mut Run<'_>) {
     let input = run.input;
     if run.history.first_seen.is_none() {
@@ -134,7 +137,7 @@ fn remember(run: &mut Run<'_>) {
     let sandboxes = input.observed.sandboxes.iter().map(|one| one.attempt.saturating_add(1));
     run.history.sandboxes = sandboxes.fold(run.history.sandboxes, u32::max);
     for one in &input.observed.containers {
-        // Seen for the first time.
+        // This attempt is observed for the first time.
         if run.of(&one.name).attempts <= one.attempt {
             run.of(&one.name).attempts = one.attempt.saturating_add(1);
             restart::count(run, &one.name, one.attempt);
@@ -142,8 +145,8 @@ fn remember(run: &mut Run<'_>) {
     }
 }
 
-/// What to do with what is left of a pod that the API no longer has: all is stopped with the least grace and taken away. Its
-/// [`Plan::finished`] means that nothing is left.
+/// Plans the cleanup of a pod that no longer exists in the API. Its containers are stopped with the minimum grace
+/// period and everything is removed. [`Plan::finished`] means that nothing is left.
 #[must_use]
 pub fn plan_orphan(
     observed: &Observed,

@@ -1,5 +1,6 @@
-//! Probes: when each runs and what its answers mean. Main type: [`State`].
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#container-probes>.
+//! Probe timing and thresholds.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#container-probes>.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -15,102 +16,103 @@ mod lookup;
 
 pub use lookup::{check, hook};
 
-/// Which probe.
+/// The kind of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Sort {
-    /// The others wait for it.
+    /// Delays the other probes until it succeeds.
     Startup,
-    /// Its failure restarts the container.
+    /// Restarts the container when it fails.
     Liveness,
-    /// Its success makes it ready.
+    /// Makes the container ready when it succeeds.
     Readiness,
 }
 
-/// What a probe or hook does, with nothing left to look up.
+/// The action of a probe or hook, with ports and addresses resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Check {
     /// Run a command in the container.
     Exec {
-        /// Program and arguments.
+        /// The executable and its arguments.
         command: Vec<String>,
     },
-    /// GET; 200 to 399 succeeds. Certificates are not verified. Redirects to another host count as success with a warning.
+    /// An HTTP GET request. Status 200 to 399 is a success. Certificates are not verified. A redirect to another host
+    /// is a success with a warning.
     Http {
-        /// Over TLS.
+        /// Whether to use TLS.
         tls: bool,
-        /// Address or name.
+        /// The IP address or hostname.
         host: String,
         /// Port.
         port: u16,
-        /// Path and query, starts with `/`.
+        /// The path and query, starting with `/`.
         path: String,
-        /// Headers, those of the spec first. `Host` among them is to be sent as the request's host.
+        /// Request headers, those from the spec first. A `Host` header sets the request's host.
         headers: Vec<(String, String)>,
     },
-    /// Connect.
+    /// Open a TCP connection.
     Tcp {
-        /// Address or name.
+        /// The IP address or hostname.
         host: String,
         /// Port.
         port: u16,
     },
     /// `grpc.health.v1.Health/Check`.
     Grpc {
-        /// Address.
+        /// The IP address.
         host: String,
         /// Port.
         port: u16,
-        /// Service, or empty.
+        /// The service name, or empty.
         service: String,
     },
-    /// It cannot be run at all, as when a named port does not exist; fails with this.
+    /// The action cannot run, for example because a named port does not exist.
     Impossible {
-        /// Why.
+        /// The error message.
         message: String,
     },
 }
 
-/// What a probe answered.
+/// The result of one probe run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// Good.
+    /// The probe succeeded.
     Success,
-    /// Good, with something to tell.
+    /// The probe succeeded with a warning.
     Warning(String),
-    /// Bad: exit code, status code, refused connection; with its output, at most 10 KiB.
+    /// The probe failed because of its exit code, HTTP status or a refused connection. Holds at most 10 KiB of output.
     Failure(String),
-    /// It could not be carried out; counts as bad.
+    /// The probe could not be run. Counts as a failure.
     Error(String),
 }
 
-/// Where a probe of one attempt of a container is.
+/// The state of one probe for one container attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
-    /// Which attempt.
+    /// The container attempt.
     pub attempt: u32,
-    /// What counts now; `None` before the first that counts.
+    /// The effective result. `None` until a threshold is reached.
     pub result: Option<bool>,
-    /// Equal answers in a row, and which.
+    /// The number of consecutive equal results.
     pub run: u32,
-    /// What those answers were.
+    /// Whether those results were successes.
     pub last: bool,
-    /// When it is due again; `None` before the first.
+    /// When the next run is due. `None` before the first.
     pub next_at: Option<Timestamp>,
 }
 
-/// What an answer has led to.
+/// The effect of a probe result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Nothing new.
+    /// The effective result is unchanged.
     None,
-    /// The result has changed.
+    /// The effective result changed.
     Result,
-    /// A liveness or startup probe has failed for good: the container is to be restarted.
+    /// A liveness or startup probe reached its failure threshold, so the container must restart.
     Restart,
 }
 
 impl Sort {
-    /// As events say.
+    /// Returns the name used in Events.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -120,7 +122,7 @@ impl Sort {
         }
     }
 
-    /// The probe of this sort.
+    /// Returns the container's probe of this kind.
     #[must_use]
     pub fn of(self, container: &Container) -> Option<&Probe> {
         match self {
@@ -130,12 +132,12 @@ impl Sort {
         }
     }
 
-    /// All, the one that the others wait for first.
+    /// All kinds, with the startup probe first.
     pub const ALL: [Self; 3] = [Self::Startup, Self::Liveness, Self::Readiness];
 }
 
-/// Whether this is a probe's answer that is like the ones before: nothing follows from it but when the next is due, and the plan that asked
-/// has it carried out again by then.
+/// Returns whether `result` is a probe success that changes nothing. It needs no new plan, because the probe is already
+/// scheduled to repeat.
 #[must_use]
 pub fn is_as_before(history: &History, result: &StepResult) -> bool {
     let (Step::Probe { target, sort, .. }, Outcome::Probed(Answer::Success)) = (&result.step, &result.outcome) else {
@@ -146,14 +148,14 @@ pub fn is_as_before(history: &History, result: &StepResult) -> bool {
 }
 
 impl State {
-    /// Whether another success changes nothing.
+    /// Returns whether another success would change nothing.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.result == Some(true) && self.last
     }
 
-    /// When it is next to run, for a container that runs since `started_at`. What lies further ahead than a probe ever waits was
-    /// noted before the clock went back, and does not count.
+    /// Returns when the probe is next due for a container that started at `started_at`. A time too far in the future
+    /// means that the clock was set back, and is ignored.
     #[must_use]
     pub fn due(&self, probe: &Probe, started_at: Timestamp, now: Timestamp) -> Timestamp {
         let first = if started_at > now { now } else { later(started_at, seconds(probe.initial_delay_seconds)) };
@@ -161,7 +163,7 @@ impl State {
         next.map_or(first, |next| next.max(first))
     }
 
-    /// Takes an answer that came at `now` to a question asked at `asked_at`.
+    /// Records the result of a probe that started at `probed_at`.
     pub fn take(&mut self, sort: Sort, probe: &Probe, answer: &Answer, asked_at: Timestamp) -> Change {
         let good = matches!(answer, Answer::Success | Answer::Warning(_));
         self.run = if self.run > 0 && self.last == good { self.run.saturating_add(1) } else { 1 };
@@ -176,7 +178,7 @@ impl State {
     }
 }
 
-/// What an event says of an answer: reason and message. Nothing for a success.
+/// Returns the Event reason and message for a probe result, or `None` for a success.
 #[must_use]
 pub fn told(sort: Sort, answer: &Answer) -> Option<(&'static str, String)> {
     let sort = sort.as_str();
@@ -203,7 +205,8 @@ mod tests {
         serde_json::from_value(fields).unwrap()
     }
 
-    /// `+` success, `-` failure, each a period apart; the changes as `.`, `r`esult, `R`estart.
+    /// In `results`, `+` is a success and `-` a failure, one period apart. In `expect`, `.` is no change, `r` a new
+    /// result and `R` a restart.
     fn check_run(sort: Sort, fields: Value, answers: &str, expect: &str, result: Option<bool>) {
         let (probe, mut state) = (probe(fields), State::default());
         let start: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
@@ -222,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn thresholds_count_answers_in_a_row() {
+    fn thresholds_count_consecutive_results() {
         check_run(Sort::Readiness, json!({}), "+", "r", Some(true));
         check_run(Sort::Readiness, json!({}), "+--+--+---", "r........r", Some(false));
         check_run(Sort::Readiness, json!({"successThreshold": 2}), "+-++", "...r", Some(true));
@@ -232,14 +235,14 @@ mod tests {
     }
 
     #[test]
-    fn the_first_waits_for_its_delay() {
+    fn first_probe_waits_for_initial_delay() {
         let start: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
         let probe = probe(json!({"initialDelaySeconds": 7}));
         assert_eq!(State::default().due(&probe, start, start), later(start, seconds(7)));
     }
 
     #[test]
-    fn a_clock_that_went_back_delays_nothing() {
+    fn clock_set_back_does_not_delay_probes() {
         let start: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
         let probe = probe(json!({"initialDelaySeconds": 7, "periodSeconds": 5}));
         let check = |started: i64, next: Option<i64>, now: i64, expect: i64| {
@@ -256,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn events_are_those_of_upstream() {
+    fn events_match_upstream() {
         let check = |answer: Answer, expect: Option<(&'static str, &str)>| {
             assert_eq!(told(Sort::Liveness, &answer), expect.map(|(reason, text)| (reason, text.to_owned())));
         };
@@ -273,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_addresses_are_looked_up() {
+    fn resolves_named_ports_and_addresses() {
         let container: Container =
             serde_json::from_value(json!({"ports": [{"name": "web", "containerPort": 8080}]})).unwrap();
         let ip = Some(IpAddr::from([10, 0, 0, 3]));

@@ -1,8 +1,9 @@
-//! What containers that run have of the node, where the spec wants something else by now. Main function: [`consider`].
-//! Spec: <https://kubernetes.io/docs/tasks/configure-pod-container/resize-container-resources/>.
+//! Admission of in-place pod resizes.
 //!
-//! What a pod has is remembered. A resize is taken over as a whole once the node has room for it; until then plans see the pod as it
-//! is, and why.
+//! The resources allocated to a pod are checkpointed. A resize is accepted as a whole once the node has capacity for
+//! it. Until then, the planner sees the allocated resources and the reason why the resize is pending.
+//!
+//! See <https://kubernetes.io/docs/tasks/configure-pod-container/resize-container-resources/>.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,19 +19,19 @@ use crate::{
     resources::quantity,
 };
 
-/// Why a pod does not get what its spec wants.
+/// The reason why a resize has not been accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pending {
-    /// `Deferred` until there is room, or `Infeasible`.
+    /// `Deferred` until there is capacity, or `Infeasible`.
     pub reason: &'static str,
-    /// For people.
+    /// The human-readable message.
     pub message: String,
 }
 
-/// Under this name the history has what the pod has as a whole.
+/// The key of the pod-level resources in the history.
 const WHOLE: &str = "";
 
-/// Whether the spec wants something else than the pod has.
+/// Returns whether the spec's resources differ from the allocated ones.
 #[must_use]
 pub fn is_wanted(pod: &Pod, history: &History) -> bool {
     let differs = |name: &str, wanted: &Resources| history.allocated.get(name).is_some_and(|has| !same(has, wanted));
@@ -38,7 +39,8 @@ pub fn is_wanted(pod: &Pod, history: &History) -> bool {
         || pod.spec.resources.as_ref().is_some_and(|whole| differs(WHOLE, whole))
 }
 
-/// Leaves in the spec what the pod gets: what it wants if the node has room beside the others, else what it has.
+/// Admits a resize if it fits alongside `others`. Otherwise resets `pod` to its allocated resources and returns the
+/// reason.
 pub fn consider(pod: &mut Pod, history: &History, others: &[Arc<Pod>], node: &Value) -> Option<Pending> {
     let pending = pending(pod, others, node)?;
     let mains = pod.spec.init_containers.iter_mut().chain(&mut pod.spec.containers);
@@ -61,11 +63,11 @@ fn pending(pod: &Pod, others: &[Arc<Pod>], node: &Value) -> Option<Pending> {
     shortage(pod, others, node).map(|lack| Pending { reason: "Deferred", message: lack.to_string() })
 }
 
-/// Another pod as it takes room: what it was given, not what it may only want.
+/// Returns the pod with its requests replaced by its allocated resources.
 #[must_use]
 pub fn as_given(mut pod: Arc<Pod>) -> Arc<Pod> {
     let given = |container: &Container| given(&pod.status, &container.name);
-    // Nearly all have what they want, and are not copied.
+    // Most pods have no pending resize, so avoid the copy.
     if containers(&pod).all(|one| given(one).is_none_or(|given| given.iter().eq(&one.resources.requests))) {
         return pod;
     }
@@ -78,13 +80,13 @@ pub fn as_given(mut pod: Arc<Pod>) -> Arc<Pod> {
     pod
 }
 
-/// What a pod's status says that a container has.
+/// Returns a container's `allocatedResources` from the pod status.
 fn given<'a>(status: &'a Value, name: &str) -> Option<&'a Map<String, Value>> {
     let mut all = ["/containerStatuses", "/initContainerStatuses"].into_iter().flat_map(|list| items(status, list));
     all.find(|one| one["name"] == name)?.get("allocatedResources")?.as_object()
 }
 
-/// Notes what a pod gets.
+/// Records the pod's resources as allocated.
 pub(crate) fn note(pod: &Pod, history: &mut History) {
     let whole = pod.spec.resources.iter().map(|whole| (WHOLE, whole));
     for (name, has) in containers(pod).map(|one| (one.name.as_str(), &one.resources)).chain(whole) {
@@ -98,7 +100,7 @@ fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
     pod.spec.init_containers.iter().chain(&pod.spec.containers)
 }
 
-/// Whether both are the same amounts, however they are written.
+/// Returns whether the CPU and memory amounts are equal, regardless of notation.
 pub(crate) fn same(one: &Resources, other: &Resources) -> bool {
     ["cpu", "memory"].iter().all(|name| !differs(one, other, name))
 }
@@ -108,12 +110,12 @@ fn differs(one: &Resources, other: &Resources, name: &str) -> bool {
     amount(&one.requests) != amount(&other.requests) || amount(&one.limits) != amount(&other.limits)
 }
 
-/// What a container was made with, or resized to.
+/// Returns the resources that a container was created with or last resized to.
 pub(crate) fn of(one: &observed::Container) -> Option<Resources> {
     one.labels.get(RESOURCES_LABEL).and_then(|text| serde_json::from_str(text).ok())
 }
 
-/// Whether a container has to start anew to get what it is to have.
+/// Returns whether the resize requires a container restart.
 pub(crate) fn restarts(one: &observed::Container, spec: &Container) -> bool {
     let restarting = spec.resize_policy.iter().filter(|policy| policy.restart_policy == "RestartContainer");
     let mut names = restarting.map(|policy| policy.resource_name.as_str()).peekable();
@@ -131,7 +133,7 @@ mod tests {
         Pod::read(&json!({ "spec": { "containers": [{ "name": "c", "resources": resources }] } })).unwrap()
     }
 
-    /// What becomes of a pod that has 1 CPU of a node with 4, beside another pod.
+    /// Resizes a pod from 1 CPU to `desired` on a node with 4 CPUs and one other pod.
     fn check(wanted: &str, other: &str, expect: Option<(&str, &str)>, gets: &str) {
         let node = json!({ "status": { "allocatable": { "cpu": "4", "pods": "10" } } });
         let mut history = History::default();
@@ -144,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_gets_what_there_is_room_for() {
+    fn admits_resize_only_if_it_fits() {
         check("2", "1", None, "2");
         let later = "Node didn't have enough resource: cpu, requested: 3000, used: 2000, capacity: 4000";
         check("3", "2", Some(("Deferred", later)), "1");
@@ -153,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn others_count_as_they_were_given() {
+    fn other_pods_count_with_allocated_resources() {
         let status = json!({ "containerStatuses": [{ "name": "c", "allocatedResources": { "cpu": "1" } }] });
         let mut other = pod("3");
         other.status = status;

@@ -1,5 +1,6 @@
-//! Quality of service, and from requests and limits to cgroups. Main functions: [`qos`], [`bounds`].
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/pod-qos/>.
+//! QoS classes, and the conversion of requests and limits to cgroup settings.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-qos/>.
 
 use std::{
     collections::BTreeMap,
@@ -14,32 +15,32 @@ use crate::model::{Container, Pod, Resources as Wanted};
 
 pub(crate) mod total;
 
-/// CPU time is bounded per so many microseconds; upstream's default.
+/// The CFS period in microseconds. Upstream's default.
 const CPU_PERIOD: u64 = 100_000;
 
-/// The kernel takes no shorter bound of CPU time, in microseconds.
+/// The kernel's minimum CFS quota, in microseconds.
 const CPU_QUOTA_MIN: i64 = 1_000;
 
-/// The kernel's range of shares.
+/// The kernel's range of CPU shares.
 const CPU_SHARES: (i64, i64) = (2, 262_144);
 
-/// Who is killed first when the host is out of memory: upstream's numbers.
+/// OOM score adjustments by QoS class, as upstream.
 const OOM_GUARANTEED: i64 = -997;
 const OOM_BEST_EFFORT: i64 = 1_000;
 
 /// `qosClass`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Qos {
-    /// Limits for CPU and memory everywhere, equal to the requests.
+    /// Every container has CPU and memory limits that equal its requests.
     Guaranteed,
-    /// Some request or limit.
+    /// At least one request or limit is set.
     Burstable,
-    /// None.
+    /// No requests or limits are set.
     BestEffort,
 }
 
 impl Qos {
-    /// As in the API.
+    /// Returns the API's name for the class.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -50,7 +51,7 @@ impl Qos {
     }
 }
 
-/// A quantity of a list; `None` if absent or malformed.
+/// Returns a quantity from a resource list, or `None` if it is missing or malformed.
 #[must_use]
 pub fn quantity(list: &BTreeMap<String, Value>, resource: &str) -> Option<Quantity> {
     Quantity::from_json(list.get(resource)?).ok()
@@ -60,7 +61,7 @@ fn positive(list: &BTreeMap<String, Value>, resource: &str) -> Option<Quantity> 
     quantity(list, resource).filter(|quantity| quantity.nanos() > 0)
 }
 
-/// A pod's quality of service.
+/// Returns a pod's QoS class.
 #[must_use]
 pub fn qos(pod: &Pod) -> Qos {
     let whole = pod.spec.resources.iter().filter(|one| !one.limits.is_empty() || !one.requests.is_empty());
@@ -79,14 +80,14 @@ pub fn qos(pod: &Pod) -> Qos {
     let fixed = |one: &Wanted| {
         ["cpu", "memory"].iter().all(|name| {
             let limit = positive(&one.limits, name);
-            // A request that is absent is the limit: the API server has defaulted it.
+            // The API server defaults a missing request to the limit.
             limit.is_some() && positive(&one.requests, name).is_none_or(|request| Some(request) == limit)
         })
     };
     if all.iter().all(|one| fixed(one)) { Qos::Guaranteed } else { Qos::Burstable }
 }
 
-/// Bytes of memory that a pod may use; `None` where a container of it may use any.
+/// Returns a pod's memory limit in bytes, or `None` if any container is unlimited.
 #[must_use]
 pub fn memory_limit(pod: &Pod) -> Option<i64> {
     let whole = pod.spec.resources.as_ref().and_then(|whole| positive(&whole.limits, "memory"));
@@ -96,7 +97,7 @@ pub fn memory_limit(pod: &Pod) -> Option<i64> {
     total.map(|memory| memory.value()).filter(|memory| *memory > 0)
 }
 
-/// Bytes of huge pages in a list of limits, by the size of a page.
+/// Returns the huge page limits in bytes, by page size.
 fn huge_pages<'a>(limits: impl Iterator<Item = (&'a String, Quantity)>) -> BTreeMap<u64, u64> {
     let bytes = |amount: &Quantity| u64::try_from(amount.value()).ok();
     let sized = |(name, amount): (&String, Quantity)| {
@@ -106,7 +107,7 @@ fn huge_pages<'a>(limits: impl Iterator<Item = (&'a String, Quantity)>) -> BTree
     limits.filter_map(sized).collect()
 }
 
-/// The cgroup of a pod: `<root>/pod<uid>`, below `burstable` or `besteffort` for those.
+/// Returns a pod's cgroup: `<root>/pod<uid>`, under `burstable` or `besteffort` for those classes.
 #[must_use]
 pub fn cgroup_parent(root: &Path, pod: &Pod) -> PathBuf {
     let leaf = format!("pod{}", pod.metadata.uid);
@@ -117,7 +118,7 @@ pub fn cgroup_parent(root: &Path, pod: &Pod) -> PathBuf {
     }
 }
 
-/// Bounds of a container.
+/// Returns a container's cgroup settings.
 #[must_use]
 pub fn bounds(pod: &Pod, container: &Container, memory_capacity: i64, pids_max: Option<i64>) -> Resources {
     let Wanted { limits, requests } = &container.resources;
@@ -138,7 +139,7 @@ pub fn bounds(pod: &Pod, container: &Container, memory_capacity: i64, pids_max: 
     }
 }
 
-/// Bounds of all containers of a pod together: those that each of them has, summed up.
+/// Returns the settings of the pod cgroup. A limit is set only if the pod or every container has it.
 #[must_use]
 pub fn of_pod(pod: &Pod) -> Resources {
     let requests = total::total(pod, |one| &one.requests);
@@ -171,9 +172,9 @@ pub fn of_pod(pod: &Pod) -> Resources {
     }
 }
 
-/// The cgroups that hold those of pods, and how much of a busy machine each is due: all pods, and those of the lower classes.
+/// Returns the CPU shares of the parent cgroup of all pods and of the QoS class cgroups.
 ///
-/// Those above the root have its share as well: against what else runs on the machine it is the topmost one that counts.
+/// The root's ancestors get the root's share, because only the topmost cgroup competes with the host's other processes.
 #[must_use]
 pub fn of_classes<'a>(root: &Path, cpu_milli: i64, pods: impl Iterator<Item = &'a Pod>) -> Vec<(PathBuf, Resources)> {
     let burstable = pods.filter(|pod| qos(pod) == Qos::Burstable);
@@ -195,7 +196,8 @@ fn shares(milli: i64) -> u64 {
     (milli.saturating_mul(1_024) / 1_000).clamp(least, most).unsigned_abs()
 }
 
-/// Burstable containers that ask for much of the memory are killed last among their like.
+/// Returns a container's OOM score adjustment. Among Burstable containers, those with larger memory requests are killed
+/// later.
 fn oom_score_adj(pod: &Pod, container: &Container, memory_capacity: i64) -> i32 {
     let score = match qos(pod) {
         Qos::Guaranteed => OOM_GUARANTEED,
@@ -203,7 +205,7 @@ fn oom_score_adj(pod: &Pod, container: &Container, memory_capacity: i64) -> i32 
         Qos::Burstable => {
             let score = |container: &Container| burstable(container, memory_capacity);
             let own = score(container);
-            // A sidecar outlives the main container that would be killed last.
+            // A sidecar must outlive the main container that would be killed last.
             let sidecar = pod.spec.init_containers.iter().any(|one| one.name == container.name && one.is_sidecar());
             let mains = pod.spec.containers.iter().map(score);
             if sidecar { mains.fold(own, i64::min) } else { own }
@@ -216,7 +218,7 @@ fn burstable(container: &Container, memory_capacity: i64) -> i64 {
     let request = positive(&container.resources.requests, "memory").map_or(0, |memory| memory.value());
     let share = i128::from(request) * 1_000 / i128::from(memory_capacity.max(1));
     let score = 1_000 - i64::try_from(share).unwrap_or(1_000);
-    // Better off than best effort, worse off than guaranteed.
+    // Keep the score between Guaranteed and BestEffort.
     score.clamp(1_000 + OOM_GUARANTEED, OOM_BEST_EFFORT - 1)
 }
 
@@ -233,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn quality_follows_from_requests_and_limits() {
+    fn qos_class_follows_requests_and_limits() {
         let check = |resources: &[Value], expect: Qos, parent: &str| {
             let pod = pod(resources);
             assert_eq!(qos(&pod), expect, "{resources:?}");
@@ -255,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_are_those_of_upstream() {
+    fn cgroup_settings_match_upstream() {
         let check = |resources: Value, shares: u64, quota: Option<i64>, memory: Option<i64>, oom: i32| {
             let pod = pod(&[resources]);
             let found = bounds(&pod, &pod.spec.containers[0], 8 << 30, Some(100));
@@ -273,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_are_due_the_machine_and_each_class_what_it_asked_for() {
+    fn qos_cgroups_get_requested_cpu_shares() {
         let pods = [
             pod(&[json!({"requests": {"cpu": "250m"}})]),
             pod(&[json!({"requests": {"cpu": "1"}})]),
@@ -292,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn huge_pages_are_those_that_were_asked_for() {
+    fn huge_page_limits_follow_spec() {
         let pages =
             |size: &str, amount: &str| json!({"limits": {"memory": "1Gi", format!("hugepages-{size}"): amount}});
         let pod = pod(&[pages("2Mi", "4Mi"), pages("2Mi", "6Mi"), pages("1Gi", "1Gi"), json!({})]);

@@ -1,17 +1,18 @@
-//! A kubelet's folder: where plugins register, and drivers mount volumes. Main type: [`Root`].
+//! The kubelet root directory, where plugins register and drivers mount volumes.
 //!
-//! Manifests of drivers mount `/var/lib/kubelet` from the host, and are told paths within it. A node that has the folder elsewhere, for it
-//! shares its machine, gives their containers its own in that place: they work as they are written.
+//! Driver manifests mount `/var/lib/kubelet` from the host and receive paths inside it. A node that shares its machine
+//! keeps the directory elsewhere and mounts it at that path in the driver's containers, so the manifests work
+//! unchanged.
 
 use std::path::{Path, PathBuf};
 
-/// Where manifests look for it.
+/// The standard path that manifests expect.
 const USUAL: &str = "/var/lib/kubelet";
 
-/// Folder of CSI's volumes within a pod's; upstream's name.
+/// The directory of CSI volumes inside a pod's directory, as upstream.
 pub const CSI: &str = "volumes/kubernetes.io~csi";
 
-/// See the file's head.
+/// The location of this node's kubelet root directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Root(PathBuf);
 
@@ -22,31 +23,31 @@ impl Default for Root {
 }
 
 impl Root {
-    /// The folder of a node; an absolute path.
+    /// Creates a root from an absolute path.
     #[must_use]
     pub fn new(folder: &Path) -> Self {
         Self(folder.to_owned())
     }
 
-    /// A folder within.
+    /// Returns a path inside the root.
     #[must_use]
     pub fn join(&self, name: &str) -> PathBuf {
         self.0.join(name)
     }
 
-    /// Where this node has what a manifest names.
+    /// Maps a path under the standard root to the actual path on this node.
     #[must_use]
     pub fn here(&self, path: &Path) -> PathBuf {
         moved(path, Path::new(USUAL), &self.0)
     }
 
-    /// What containers call a path of this node.
+    /// Maps a path on this node to the path that containers see.
     #[must_use]
     pub fn told(&self, path: &Path) -> PathBuf {
         moved(path, &self.0, Path::new(USUAL))
     }
 
-    /// Where a driver mounts a volume for a pod.
+    /// Returns the path at which a driver publishes a volume for a pod.
     #[must_use]
     pub fn target(&self, uid: &str, volume: &str, is_device: bool) -> PathBuf {
         match is_device {
@@ -69,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn manifests_find_the_folder_wherever_it_is() {
+    fn maps_paths_between_standard_and_actual_root() {
         let root = Root::new(Path::new("/n1/kubelet"));
         let check = |told: &str, here: &str| {
             assert_eq!(root.here(Path::new(told)), Path::new(here));

@@ -1,6 +1,6 @@
-//! `securityContext` of a pod and a container, together. Main function: [`resolve`].
-//! Spec: <https://kubernetes.io/docs/tasks/configure-pod-container/security-context/>.
-//! Leaves out: SELinux.
+//! Merges the pod's and the container's `securityContext`. SELinux is not supported.
+//!
+//! See <https://kubernetes.io/docs/tasks/configure-pod-container/security-context/>.
 
 use api::gotext::quote;
 use container_types::{Seccomp, Security, User};
@@ -11,44 +11,44 @@ use crate::{
     text::pod_name,
 };
 
-/// Why a container must not be made as it is. Nothing changes until its spec or image does.
+/// A `runAsNonRoot` violation. It persists until the spec or the image changes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SecurityError {
-    /// It says root and not root.
+    /// `runAsUser` is 0.
     #[error("container's runAsUser breaks non-root policy (pod: {pod}, container: {container})")]
     RunAsRoot {
-        /// Which pod, quoted.
+        /// The quoted pod name.
         pod: String,
-        /// Which container.
+        /// The container's name.
         container: String,
     },
-    /// The image says root.
+    /// The image runs as root.
     #[error("container has runAsNonRoot and image will run as root (pod: {pod}, container: {container})")]
     ImageIsRoot {
-        /// Which pod, quoted.
+        /// The quoted pod name.
         pod: String,
-        /// Which container.
+        /// The container's name.
         container: String,
     },
-    /// The image names a user.
+    /// The image's user is not numeric.
     #[error(
         "container has runAsNonRoot and image has non-numeric user ({user}), cannot verify user is non-root (pod: {pod}, container: {container})"
     )]
     ImageUserIsName {
-        /// Whom.
+        /// The user name.
         user: String,
-        /// Which pod, quoted.
+        /// The quoted pod name.
         pod: String,
-        /// Which container.
+        /// The container's name.
         container: String,
     },
 }
 
-/// Who a container is and what it may do. `image_user` is what the image says; `default` confines it where the pod does not say
-/// how.
+/// Returns a container's effective security settings. `image_user` is the image's `User`. `default` is the seccomp
+/// profile to use if the spec sets none.
 ///
 /// # Errors
-/// Where it would be root although it must not.
+/// Fails if the container would violate `runAsNonRoot`.
 pub fn resolve(
     pod: &Pod,
     container: &Container,
@@ -62,7 +62,7 @@ pub fn resolve(
         refuse_root(pod, container, user, image_user)?;
     }
     let id = |id: i64| u32::try_from(id).ok();
-    // A group without a user goes with the image's user, if that is a number.
+    // If only a group is set, pair it with the image's user if that is numeric.
     let user = user.and_then(id).or_else(|| group.and(image_uid(image_user)));
     Ok(Security {
         user: user.map(|uid| User { uid, gid: group.and_then(id) }),
@@ -97,7 +97,7 @@ fn plain(capability: &str) -> String {
     upper.strip_prefix("CAP_").map(str::to_owned).unwrap_or(upper)
 }
 
-/// The user of `user:group`.
+/// Returns the user part of `user:group`.
 fn image_name(image_user: &str) -> &str {
     image_user.split(':').next().unwrap_or_default()
 }
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_overrides_its_pod() {
+    fn container_settings_override_pod() {
         check(json!({}), json!({}), "", Ok((None, None)));
         check(json!({"runAsUser": 5, "runAsGroup": 6}), json!({}), "", Ok((Some(5), Some(6))));
         check(json!({"runAsUser": 5}), json!({"runAsUser": 7, "runAsGroup": 8}), "", Ok((Some(7), Some(8))));
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn non_root_is_checked_as_upstream_does() {
+    fn non_root_check_matches_upstream() {
         let must = json!({"runAsNonRoot": true});
         check(must.clone(), json!({"runAsUser": 1}), "", Ok((Some(1), None)));
         check(must.clone(), json!({"runAsNonRoot": false}), "", Ok((None, None)));
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_containers_profile_goes_before_its_pods() {
+    fn container_profile_overrides_pod() {
         let check = |pod: Value, own: Value, expect: Seccomp| {
             let object = json!({"spec": {"securityContext": pod, "containers": [{"securityContext": own}]}});
             let pod = Pod::read(&object).unwrap();
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn capabilities_and_groups_are_taken_over() {
+    fn copies_capabilities_and_groups() {
         let object = json!({"spec": {
             "securityContext": {"supplementalGroups": [1, 2], "fsGroup": 3, "supplementalGroupsPolicy": "Strict"},
             "containers": [{"securityContext": {

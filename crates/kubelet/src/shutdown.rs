@@ -1,8 +1,9 @@
-//! How the pods of a machine end before it goes down: by priority, each lot within its time. Main type: [`Periods`].
-//! Spec: <https://kubernetes.io/docs/concepts/cluster-administration/node-shutdown/#graceful-node-shutdown>.
+//! Graceful node shutdown: pods terminate in priority groups, each within its grace period.
 //!
-//! Leaves out pods of files: nobody would replace them, and a failed one would not run again after the reboot. They end with the
-//! machine's other processes.
+//! Static pods are excluded, because nothing would replace them and a failed one would not run again after the reboot.
+//! They stop with the host's other processes.
+//!
+//! See <https://kubernetes.io/docs/concepts/cluster-administration/node-shutdown/#graceful-node-shutdown>.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,41 +15,41 @@ use crate::{
     model::Pod,
 };
 
-/// `status.reason` of a pod that ended for it.
+/// The `status.reason` of a pod that was terminated by a node shutdown.
 pub const REASON: &str = "Terminated";
 
 const MESSAGE: &str = "Pod was terminated in response to imminent node shutdown.";
 
-/// Seconds that a pod has if it does not say.
+/// The default termination grace period, in seconds.
 const GRACE_SECONDS: i64 = 30;
 
-/// `shutdownGracePeriod` where it is not set: ordinary pods have the 30 s that they are promised elsewhere. Upstream has none, and pods
-/// die with the machine; who sets 0 has the same here. A machine whose pods end at once waits no longer than they take.
+/// The default `shutdownGracePeriod`, which leaves regular pods their usual 30 s. Upstream's default is 0, which kills
+/// pods with the machine; setting 0 does the same here. The shutdown waits only as long as the pods need.
 const ALL: Duration = Duration::from_secs(40);
 
-/// `shutdownGracePeriodCriticalPods` where neither is set.
+/// The default `shutdownGracePeriodCriticalPods`, used if neither field is set.
 const CRITICAL_PODS: Duration = Duration::from_secs(10);
 
-/// Seconds after the last is killed until the API knows it, for each lot.
+/// Extra seconds per group to report the last pod's status to the API.
 const SPARE: u32 = 1;
 
-/// How long pods may take, by priority; none: they end with the machine.
+/// Shutdown grace periods by pod priority. If empty, pods stop with the machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Periods(Vec<Period>);
 
-/// The time of pods of a priority, up to that of the next.
+/// The grace period for pods from this priority up to the next period's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Period {
     priority: i64,
     seconds: u32,
 }
 
-/// Pods that end together.
+/// Pods that terminate together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lot {
-    /// The next ones are not kept waiting for longer.
+    /// The maximum time that the next group waits for this one.
     pub within: Duration,
-    /// Who has to go.
+    /// The pods to terminate.
     pub pods: Vec<Eviction>,
 }
 
@@ -59,7 +60,8 @@ impl Default for Periods {
 }
 
 impl Periods {
-    /// `shutdownGracePeriodByPodPriority`, else `shutdownGracePeriod` with `shutdownGracePeriodCriticalPods`, the last part of it.
+    /// Reads `shutdownGracePeriodByPodPriority`, or else `shutdownGracePeriod`, whose last part is
+    /// `shutdownGracePeriodCriticalPods`.
     pub(crate) fn read(fields: &Value, wrong: &mut Vec<String>) -> Self {
         const TOTAL: &str = "shutdownGracePeriod";
         const LAST: &str = "shutdownGracePeriodCriticalPods";
@@ -73,14 +75,14 @@ impl Periods {
         let why = match &fields[BY_PRIORITY] {
             Value::Array(given) if !given.is_empty() => match given.iter().map(Period::read).collect() {
                 Some(_) if !fields[TOTAL].is_null() && !all.is_zero() => {
-                    format!("{BY_PRIORITY}: {TOTAL} is set, too")
+                    format!("{BY_PRIORITY}: cannot be combined with {TOTAL}")
                 }
                 Some(periods) => return Self::sorted(periods),
-                None => format!("{BY_PRIORITY}: each needs a priority and shutdownGracePeriodSeconds"),
+                None => format!("{BY_PRIORITY}: each entry needs a priority and shutdownGracePeriodSeconds"),
             },
-            Value::Null | Value::Array(_) if critical > all => format!("{LAST}: it is longer than {TOTAL}"),
+            Value::Null | Value::Array(_) if critical > all => format!("{LAST}: must not be longer than {TOTAL}"),
             Value::Null | Value::Array(_) => return Self::of(all, critical),
-            other => format!("{BY_PRIORITY}: {other} is no list"),
+            other => format!("{BY_PRIORITY}: {other} is not a list"),
         };
         wrong.push(why);
         Self::default()
@@ -101,13 +103,13 @@ impl Periods {
         Self(periods)
     }
 
-    /// How long the machine has to wait; zero where nothing is set.
+    /// Returns how long the shutdown must be delayed, or zero if graceful shutdown is disabled.
     #[must_use]
     pub fn total(&self) -> Duration {
         self.0.iter().map(|one| one.whole()).sum()
     }
 
-    /// The same for a machine that waits for so long only: everybody has his part of it.
+    /// Scales all periods down proportionally to fit in `longest`.
     #[must_use]
     pub fn within(&self, longest: Duration) -> Self {
         if longest >= self.total() {
@@ -122,13 +124,13 @@ impl Periods {
         Self(self.0.iter().map(part).collect())
     }
 
-    /// Who ends when: the least important first.
+    /// Groups pods by period, lowest priority first.
     #[must_use]
     pub fn lots(&self, pods: &[Arc<Pod>]) -> Vec<Lot> {
         let mut lots: Vec<Lot> = self.0.iter().map(|one| Lot { within: one.whole(), pods: Vec::new() }).collect();
         for pod in pods.iter().filter(|pod| !is_own(pod)) {
             let priority = pod.spec.priority.unwrap_or_default();
-            // One below the lowest goes with the lowest.
+            // A pod below the lowest priority joins the lowest group.
             let at = self.0.iter().rposition(|one| one.priority <= priority).unwrap_or_default();
             let Some((lot, period)) = lots.get_mut(at).zip(self.0.get(at)) else { continue };
             let own = pod.spec.termination_grace_period_seconds.unwrap_or(GRACE_SECONDS);
@@ -150,7 +152,7 @@ impl Period {
         Some(Self { priority: one["priority"].as_i64()?, seconds })
     }
 
-    /// How long others wait for its pods.
+    /// Returns how long later groups wait for this one.
     fn whole(self) -> Duration {
         Duration::from_secs(self.seconds.saturating_add(SPARE).into())
     }
@@ -174,7 +176,7 @@ mod tests {
         periods
     }
 
-    /// Lots as `seconds: name grace, ...`.
+    /// Checks the groups, formatted as `seconds: name grace, ...`.
     fn check(periods: &Periods, expect: &[&str], total: u64) {
         let pods =
             [pod("low", -5, 5), pod("usual", 0, 60), pod("high", 100_000, 60), pod("critical", CRITICAL + 1000, 60)];
@@ -187,9 +189,9 @@ mod tests {
     }
 
     #[test]
-    fn the_least_important_go_first() {
+    fn lowest_priority_terminates_first() {
         check(&periods(&json!({})), &["31: low 5, usual 30, high 30", "11: critical 10"], 42);
-        // What kubeadm writes.
+        // The values that kubeadm writes.
         check(&periods(&json!({ "shutdownGracePeriod": "0s", "shutdownGracePeriodCriticalPods": "0s" })), &[], 0);
         check(
             &periods(&json!({ "shutdownGracePeriod": "20s" })),
@@ -206,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn an_impatient_machine_gives_everybody_his_part() {
+    fn periods_shrink_proportionally_to_fit() {
         let usual = Periods::default();
         check(&usual.within(Duration::from_secs(5)), &["3: low 2, usual 2, high 2", "1: critical 0"], 4);
         assert_eq!(usual.within(Duration::from_secs(42)), usual);
@@ -215,17 +217,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn reports_invalid_settings() {
         let check = |fields: Value, expect: &str| {
             let mut wrong = Vec::new();
             assert_eq!(Periods::read(&fields, &mut wrong), Periods::default(), "{fields}");
             assert!(wrong.len() == 1 && wrong[0].contains(expect), "{wrong:?}");
         };
-        check(json!({ "shutdownGracePeriod": "5s", "shutdownGracePeriodCriticalPods": "6s" }), "is longer than");
-        check(json!({ "shutdownGracePeriodByPodPriority": 5 }), "is no list");
-        check(json!({ "shutdownGracePeriodByPodPriority": [{ "priority": 5 }] }), "each needs");
+        check(json!({ "shutdownGracePeriod": "5s", "shutdownGracePeriodCriticalPods": "6s" }), "must not be longer than");
+        check(json!({ "shutdownGracePeriodByPodPriority": 5 }), "is not a list");
+        check(json!({ "shutdownGracePeriodByPodPriority": [{ "priority": 5 }] }), "each entry needs");
         let both = json!({ "shutdownGracePeriod": "5s",
             "shutdownGracePeriodByPodPriority": [{ "priority": 5, "shutdownGracePeriodSeconds": 5 }] });
-        check(both, "is set, too");
+        check(both, "cannot be combined");
     }
 }

@@ -1,6 +1,6 @@
-//! `.status` of a Pod. Main function: `render`.
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#PodStatus>.
-//! Leaves out: `user` of containers, device and claim status.
+//! Computes a Pod's `.status`. The containers' `user` and the status of resource claims are not reported.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#PodStatus>.
 
 use api::kinds::read;
 use serde_json::{Map, Value, json};
@@ -22,25 +22,25 @@ mod phase;
 
 pub use phase::Phase;
 
-/// Whether the pod's work is done, or its end was told before: its phase stays.
+/// Returns whether the pod has completed or a terminal phase was already reported.
 pub(crate) fn is_over(run: &Run<'_>) -> bool {
     is_told_over(run) || phase::of(run, &run.views(), false).is_terminal()
 }
 
-/// Whether its end was told before.
+/// Returns whether a terminal phase was already reported.
 pub(crate) fn is_told_over(run: &Run<'_>) -> bool {
     told(run).is_some_and(Phase::is_terminal)
 }
 
-/// The phase that was told last.
+/// Returns the last reported phase.
 fn told(run: &Run<'_>) -> Option<Phase> {
     let stored = Phase::parse(read::text(&run.input.pod.status, "/phase"));
     let planned = run.history.last_status.as_ref().and_then(|status| Phase::parse(read::text(status, "/phase")));
-    // A terminal phase that either of them has stays.
+    // A terminal phase from either source is final.
     planned.filter(|phase| phase.is_terminal()).or(stored).or(planned)
 }
 
-/// The phase of now.
+/// Returns the current phase.
 fn phase(run: &Run<'_>, views: &[View<'_>]) -> Phase {
     let told = told(run);
     if let Some(phase) = told.filter(|phase| phase.is_terminal()) {
@@ -51,18 +51,18 @@ fn phase(run: &Run<'_>, views: &[View<'_>]) -> Phase {
         matches!(view.now, Now::Running(_) | Now::Reading(_))
             || run.in_flight(&LaneKey::Container(view.name().to_owned()))
     };
-    // Another pod may have its devices as soon as the end is told.
+    // Another pod may get the devices as soon as a terminal phase is reported.
     if ending && !run.input.observed.has_devices && !views.iter().any(busy) {
         let phase = phase::of(run, views, true);
         let failed = run.history.verdict.is_some() || !phase.is_terminal();
         return if failed { Phase::Failed } else { phase };
     }
-    // As long as something runs, no end is told.
+    // Never report a terminal phase while anything is still running.
     let phase = phase::of(run, views, false);
     if phase.is_terminal() { told.unwrap_or(Phase::Running) } else { phase }
 }
 
-/// The whole status, where it differs from the stored one. It is remembered.
+/// Computes the status and stores it in the history. Returns it if it differs from the stored status.
 pub(crate) fn render(run: &mut Run<'_>) -> Option<Value> {
     let views = run.views();
     let phase = phase(run, &views);
@@ -75,7 +75,7 @@ pub(crate) fn render(run: &mut Run<'_>) -> Option<Value> {
         status.insert("observedGeneration".into(), pod.metadata.generation.into());
     }
     reasons(run, phase, &mut status);
-    // Of a pod that was refused there is nothing else to tell, and kubectl shows the reason.
+    // A rejected pod has only a reason and a message, which kubectl shows.
     if !run.history.verdict.as_ref().is_some_and(|verdict| verdict.message.starts_with(REJECTED)) {
         parts(run, &views, phase, &mut status);
     }
@@ -84,7 +84,7 @@ pub(crate) fn render(run: &mut Run<'_>) -> Option<Value> {
     (status != without_nulls(pod.status.clone())).then_some(status)
 }
 
-/// What the pod's parts are at: addresses, containers, conditions.
+/// Adds the IP addresses, container statuses and conditions.
 fn parts(run: &Run<'_>, views: &[View<'_>], phase: Phase, status: &mut Map<String, Value>) {
     addresses(run, status);
     for (kind, field) in LISTS {
@@ -104,7 +104,7 @@ fn parts(run: &Run<'_>, views: &[View<'_>], phase: Phase, status: &mut Map<Strin
     status.insert("conditions".into(), all.into());
 }
 
-/// Containers that never ran count as lost once their pod was ended, but for those whose turn had not come.
+/// Marks the containers of a terminated pod that never ran as lost, except those that were not yet due to start.
 fn fail_missing(run: &Run<'_>, status: &mut Map<String, Value>) {
     let list = |field: &str| status.get(field).and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
     let has_run =
@@ -124,14 +124,14 @@ fn fail_missing(run: &Run<'_>, status: &mut Map<String, Value>) {
     }
 }
 
-/// The lists of containers' statuses.
+/// The status field for each kind of container.
 const LISTS: [(Kind, &str); 3] = [
     (Kind::Init, "initContainerStatuses"),
     (Kind::Main, "containerStatuses"),
     (Kind::Ephemeral, "ephemeralContainerStatuses"),
 ];
 
-/// What was told of a container before.
+/// Returns a container's previously reported status.
 fn prior<'a>(run: &'a Run<'_>, field: &str, name: &str) -> Option<&'a Value> {
     let known = |status: &'a Value| status.get(field)?.as_array()?.iter().find(|one| one["name"] == name);
     run.history.last_status.as_ref().and_then(known).or_else(|| known(&run.input.pod.status))
@@ -142,7 +142,7 @@ fn reasons(run: &Run<'_>, phase: Phase, status: &mut Map<String, Value>) {
     for (field, text) in [("reason", verdict.map(|one| &one.reason)), ("message", verdict.map(|one| &one.message))] {
         match text {
             Some(text) => _ = status.insert(field.into(), text.as_str().into()),
-            // Another's words about a pod that was over when it was found stay.
+            // Keep the reason that another writer gave to a pod that was already terminal.
             None if phase.is_terminal() => {}
             None => _ = status.remove(field),
         }
@@ -158,7 +158,8 @@ fn addresses(run: &Run<'_>, status: &mut Map<String, Value>) {
         Some(network) => texts(&network.addresses),
         None => Vec::new(),
     };
-    // A pod that lost its network, as one that has ended, keeps the addresses it had; one that never ran has none.
+    // A pod that has lost its network, such as a terminated one, keeps its last addresses. A pod that never ran has
+    // none.
     let sandboxed = run.sandbox().is_some();
     for (one, many, list) in
         [("hostIP", "hostIPs", hosts), ("podIP", "podIPs", if sandboxed { own } else { Vec::new() })]
@@ -170,7 +171,7 @@ fn addresses(run: &Run<'_>, status: &mut Map<String, Value>) {
     }
 }
 
-/// Null is absent to the API.
+/// Removes null fields, which the API treats as absent.
 fn without_nulls(value: Value) -> Value {
     match value {
         Value::Object(fields) => {

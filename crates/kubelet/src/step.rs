@@ -1,7 +1,8 @@
-//! What is to be done, executable without choices. Main types: [`Lane`], [`Step`].
+//! The steps that a plan consists of. Executing them requires no further decisions.
 //!
-//! Lanes run at the same time. The steps of a lane run in order; the first that fails ends its lane. At most one lane of a
-//! key is in flight. Whoever runs them plans again after each lane, with the results; a plan may say again what is under way.
+//! Step sequences run concurrently. The steps within a [`StepSequence`] run in order, and the first failure ends it. At
+//! most one sequence per key is in flight. The executor plans again after each sequence, passing in the results. A plan
+//! may repeat a sequence that is already in flight.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -18,260 +19,262 @@ use crate::{
 /// Steps that run in order.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Lane {
-    /// What it is about.
+    /// Identifies what the steps act on.
     pub key: LaneKey,
-    /// In order.
+    /// The steps, in order.
     pub steps: Vec<Step>,
-    /// A lane of the same key that is in flight is left to run if its deadline is this one or earlier. Else (it has none, or a later one) it is
-    /// abandoned, and this one runs. `None` never displaces anything. No steps: it is only abandoned, which counts as its end.
+    /// Controls preemption. A sequence in flight with the same key keeps running if its deadline is the same or
+    /// earlier. Otherwise it is cancelled and this one runs. `None` never preempts. A sequence without steps only
+    /// cancels, which counts as completing.
     pub deadline: Option<Timestamp>,
-    /// It is carried out again so long after it began, while nothing follows from it and no other plan is made.
+    /// Repeats the sequence this long after it started, as long as its result changes nothing and no new plan is made.
     pub again: Option<Duration>,
 }
 
-/// What a lane is about.
+/// Identifies what a step sequence acts on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub enum LaneKey {
-    /// Volumes, network, sandbox, the end.
+    /// Volumes, network, sandbox and teardown.
     Pod,
-    /// Life of the container of a name.
+    /// The lifecycle of the named container.
     Container(String),
-    /// A probe of the container of a name.
+    /// A probe of the named container.
     Probe(String, crate::probe::Sort),
-    /// Reading and removing what ended, by the container's name.
+    /// Reading termination messages and removing exited attempts of the named container.
     Ended(String),
-    /// Refreshing files in volumes of a pod that runs.
+    /// Refreshing the volume files of a running pod.
     Refresh,
-    /// Giving containers that run other bounds.
+    /// Resizing running containers.
     Resize,
 }
 
-/// One thing to do. Each may be repeated.
+/// One action of the kubelet. Every step is idempotent.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// Make the folders and write the files; then [`crate::observed::Volumes::Ready`] has the set's fingerprint. A failure reads
-    /// `MountVolume.SetUp failed for volume "x" : ...`.
+    /// Creates the volumes and writes their files. Afterwards [`crate::observed::Volumes::Ready`] has the set's
+    /// fingerprint. Errors have the form `MountVolume.SetUp failed for volume "x" : ...`.
     PrepareVolumes(VolumeSet),
-    /// Have drivers make ready the devices that the pod claims.
+    /// Asks DRA drivers to prepare the devices that the pod claims.
     PrepareClaims,
-    /// Have them put away again.
+    /// Asks DRA drivers to unprepare the pod's devices.
     ReleaseClaims,
-    /// Give the pod a network of its own.
+    /// Sets up the pod's network namespace.
     AttachNetwork,
-    /// Make a sandbox.
+    /// Creates a sandbox.
     RunSandbox {
         /// The sandbox to create. The agent fills in `handler` and `namespaces.users`, which require I/O to resolve.
         spec: Box<SandboxSpec>,
-        /// The RuntimeClass that is to run it; empty: the usual runtime.
+        /// The RuntimeClass. Empty means the default runtime.
         runtime_class: String,
     },
-    /// Get an image. Answer [`Outcome::Pulled`].
+    /// Pulls an image. Produces [`Outcome::Pulled`].
     PullImage {
         /// The reference, as in the spec.
         reference: String,
-        /// Which container it is for.
+        /// The container that needs the image.
         container: String,
-        /// Which attempt of it.
+        /// The container's attempt.
         attempt: u32,
-        /// Names of Secrets (`kubernetes.io/dockerconfigjson`) that may open the registry.
+        /// Names of the image pull Secrets (`kubernetes.io/dockerconfigjson`).
         secrets: Vec<String>,
-        /// Whether any image of that name will do: other nodes may be asked for theirs.
+        /// Whether any image with this name is acceptable, so that it may be fetched from other nodes.
         any: bool,
     },
-    /// Read the files that variables of a container come from. Answer [`Outcome::Files`].
+    /// Reads a container's env files. Produces [`Outcome::Files`].
     ReadEnvFiles {
-        /// Whose.
+        /// The container.
         target: Target,
-        /// Which.
+        /// The files to read.
         files: Vec<EnvFile>,
     },
-    /// Bring about what has to be there before a container is made.
+    /// Creates the files and mounts that a container needs.
     PrepareContainer {
-        /// Its name in the pod.
+        /// The container's name.
         name: String,
-        /// In order.
+        /// The preparations, in order.
         prepare: Vec<Prepare>,
     },
-    /// Make a container.
+    /// Creates a container.
     CreateContainer(Box<ContainerSpec>),
-    /// Start it.
+    /// Starts a container.
     StartContainer(Target),
-    /// Give a container that runs other bounds.
+    /// Changes a running container's resources.
     ResizeContainer {
-        /// Which.
+        /// The container.
         target: Target,
-        /// The bounds.
+        /// The new cgroup settings.
         resources: Resources,
-        /// A label to keep with it, in place of the one that it has.
+        /// A label to set on the container, replacing its old value.
         label: Option<(String, String)>,
     },
-    /// Bound all containers of a pod together.
+    /// Sets the limits of the pod cgroup.
     BoundPod {
-        /// The cgroup that holds theirs, made if it is not there.
+        /// The pod cgroup, which is created if missing.
         group: PathBuf,
-        /// The bounds.
+        /// The cgroup settings.
         resources: Resources,
     },
-    /// Ask it to end with its stop signal, kill it at the deadline, return when it has ended.
+    /// Sends a container its stop signal, kills it at the deadline, and waits for it to exit.
     StopContainer {
-        /// Which.
+        /// The container.
         target: Target,
-        /// When it is to be killed.
+        /// When to kill it.
         deadline: Timestamp,
-        /// The least time between asking and killing.
+        /// Minimum time between the stop signal and SIGKILL.
         grace_min: Duration,
     },
-    /// Forget a container that ended. Its log file goes too if `log` is given.
+    /// Removes an exited container, and its log if `log` is given.
     RemoveContainer {
-        /// Which.
+        /// The container.
         target: Target,
         /// The log to remove.
         log: Option<PathBuf>,
     },
-    /// Kill what runs in a sandbox and take its namespaces away.
+    /// Kills everything in a sandbox and releases its namespaces.
     StopSandbox {
-        /// Which.
+        /// The sandbox ID.
         id: SandboxId,
     },
-    /// Forget a sandbox and its containers.
+    /// Removes a sandbox and its containers.
     RemoveSandbox {
-        /// Which.
+        /// The sandbox ID.
         id: SandboxId,
     },
-    /// Take the pod's network away.
+    /// Tears down the pod's network.
     DetachNetwork,
-    /// Unmount and remove `<pods_dir>/<uid>`, but for the history.
+    /// Unmounts and removes `<pods_dir>/<uid>`, except for the history file.
     RemoveVolumes,
-    /// Run a hook.
+    /// Runs a lifecycle hook.
     RunHook {
-        /// Whose.
+        /// The container.
         target: Target,
-        /// Which.
+        /// The kind of hook.
         hook: Hook,
-        /// What it does.
+        /// The action to run.
         action: HookAction,
-        /// When it has failed; `None`: it takes what it takes.
+        /// The timeout, if any.
         timeout: Option<Duration>,
     },
-    /// Run a probe. Answer [`Outcome::Probed`].
+    /// Runs a probe. Produces [`Outcome::Probed`].
     Probe {
-        /// Whose.
+        /// The container.
         target: Target,
-        /// Which.
+        /// The kind of probe.
         sort: crate::probe::Sort,
-        /// What it does.
+        /// The action to run.
         check: Check,
-        /// When it has failed.
+        /// The timeout.
         timeout: Duration,
     },
-    /// Read a container's last words. Answer [`Outcome::Text`].
+    /// Reads a container's termination message. Produces [`Outcome::Text`].
     ReadTerminationMessage {
-        /// Whose.
+        /// The container.
         target: Target,
         /// The file on the host.
         file: PathBuf,
-        /// At most so many bytes of it, from its start.
+        /// Maximum number of bytes to read from the start of the file.
         bytes_max: usize,
-        /// If the file is empty: the end of this log instead, at most [`LOG_LINES_MAX`] lines and [`LOG_BYTES_MAX`] bytes.
+        /// The log whose tail is used if the file is empty, up to [`LOG_LINES_MAX`] lines and [`LOG_BYTES_MAX`] bytes.
         log: Option<PathBuf>,
     },
-    /// Delete the Pod from the API: grace 0, precondition this uid.
+    /// Deletes the Pod from the API with a grace period of 0 and a UID precondition.
     Confirm {
-        /// The pod's uid.
+        /// The pod's UID.
         uid: String,
     },
 }
 
-/// Most lines of a log that stand for a termination message; upstream's number.
+/// Maximum log lines used as a termination message, as upstream.
 pub const LOG_LINES_MAX: usize = 80;
 
-/// Most bytes of a log that stand for a termination message; upstream's number.
+/// Maximum log bytes used as a termination message, as upstream.
 pub const LOG_BYTES_MAX: usize = 2048;
 
-/// One attempt of one container.
+/// Identifies one attempt of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Target {
-    /// Its name in the pod.
+    /// The container's name.
     pub name: String,
-    /// How many there were before.
+    /// The number of earlier attempts.
     pub attempt: u32,
-    /// Its id; `None`: the one that a step before it in the lane made.
+    /// The container ID. `None` means the container that an earlier step in the sequence created.
     pub id: Option<ContainerId>,
 }
 
-/// What has to be there before a container is made.
+/// A prerequisite for creating a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Prepare {
-    /// A file, replaced if it differs. Parents are made.
+    /// A file, which is rewritten if it differs. Parent directories are created.
     File {
-        /// Absolute.
+        /// The absolute path.
         path: PathBuf,
-        /// Content.
+        /// The contents.
         text: String,
-        /// Permissions.
+        /// The file mode.
         mode: u32,
     },
-    /// A part of a volume that containers may change at any time: resolved once without leaving `root`, made a folder where it
-    /// is missing, and bound to `pin`. That is mounted, not the path, which may lead elsewhere by then.
+    /// A `subPath` of a volume that containers can modify at any time. It is resolved once without leaving `root`,
+    /// created as a directory if missing, and bind-mounted at `pin`. The container mounts `pin`, because the path could
+    /// later be redirected.
     SubPath {
-        /// The volume's folder.
+        /// The volume's directory.
         root: PathBuf,
-        /// Relative to it; has no `..`.
+        /// The path relative to `root`, without `..`.
         path: PathBuf,
-        /// Where no container can write.
+        /// The bind mount point, in a directory that no container can write to.
         pin: PathBuf,
-        /// What is said where it cannot be: nothing about the host.
+        /// The error to report on failure. It reveals nothing about the host.
         refusal: String,
     },
 }
 
-/// Which hook.
+/// The kind of a lifecycle hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hook {
-    /// After the start.
+    /// Runs after the container starts.
     PostStart,
-    /// Before the stop.
+    /// Runs before the container is stopped.
     PreStop,
 }
 
-/// What a hook does.
+/// The action of a lifecycle hook.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HookAction {
-    /// As a probe does; an HTTP answer of 400 or more is a failure.
+    /// The same action as a probe. An HTTP status of 400 or more is a failure.
     Check(Check),
-    /// Wait.
+    /// Sleep for the duration.
     Sleep(Duration),
 }
 
-/// What came of a step. Handed to the next plan once; a lost one does no harm.
+/// The result of a step. It is passed to the next plan once, and losing it is harmless.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StepResult {
     /// The step.
     pub step: Step,
-    /// When it began.
+    /// When the step started.
     pub started_at: Timestamp,
-    /// When it ended.
+    /// When the step finished.
     pub finished_at: Timestamp,
-    /// What came of it.
+    /// The outcome.
     pub outcome: Outcome,
 }
 
-/// What came of a step.
+/// The outcome of a step.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
-    /// It is done.
+    /// The step succeeded.
     Done,
-    /// It is not done.
+    /// The step failed.
     Failed {
-        /// Why, as users read it.
+        /// The error message shown to users.
         message: String,
     },
-    /// The image is there.
+    /// The image was pulled.
     Pulled(Image),
     /// A probe ran.
     Probed(crate::probe::Answer),
-    /// What was read.
+    /// The text that was read.
     Text(String),
-    /// What was read, by file.
+    /// The env files that were read.
     Files(EnvFiles),
 }

@@ -1,4 +1,4 @@
-//! Small texts that several parts write the same way: Go's durations, a pod's full name, `$(NAME)` expansion, a fingerprint.
+//! Shared helpers: Go-style durations, time arithmetic, full pod names, `$(NAME)` expansion and fingerprints.
 
 use std::time::Duration;
 
@@ -6,14 +6,14 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::model::Pod;
 
-/// `name_namespace(uid)`, as upstream's messages name a pod.
+/// Formats a pod as `name_namespace(uid)`, as in upstream's messages.
 #[must_use]
 pub fn pod_name(pod: &Pod) -> String {
     let meta = &pod.metadata;
     format!("{}_{}({})", meta.name, meta.namespace, meta.uid)
 }
 
-/// A duration as Go prints it: `10s`, `1m20s`, `229ms`, `1.234s`.
+/// Formats a duration like Go: `10s`, `1m20s`, `229ms`, `1.234s`.
 #[must_use]
 pub fn go_duration(duration: Duration) -> String {
     let (seconds, nanos) = (duration.as_secs(), duration.subsec_nanos());
@@ -34,7 +34,7 @@ pub fn go_duration(duration: Duration) -> String {
     }
 }
 
-/// `value / unit`, without zeros at the end.
+/// Formats `value / unit` without trailing zeros.
 fn decimal(value: u64, unit: u64) -> String {
     let (whole, rest) = (value / unit, value % unit);
     if rest == 0 {
@@ -45,27 +45,28 @@ fn decimal(value: u64, unit: u64) -> String {
     format!("{whole}.{}", fraction.trim_end_matches('0'))
 }
 
-/// Time from `from` to `to`; nothing if that is negative.
+/// Returns the time from `from` to `to`, or zero if that is negative.
 #[must_use]
 pub fn between(from: Timestamp, to: Timestamp) -> Duration {
     to.duration_since(from).try_into().unwrap_or_default()
 }
 
-/// `at` and then so long, or the end of time.
+/// Adds a duration to a timestamp, saturating at the maximum.
 #[must_use]
 pub fn later(at: Timestamp, by: Duration) -> Timestamp {
     let by = SignedDuration::try_from(by).unwrap_or(SignedDuration::MAX);
     at.checked_add(by).unwrap_or(Timestamp::MAX)
 }
 
-/// Whole seconds; negative ones are none.
+/// Converts seconds to a duration. Negative values give zero.
 #[must_use]
 pub fn seconds(count: i64) -> Duration {
     Duration::from_secs(count.try_into().unwrap_or_default())
 }
 
-/// Replaces `$(NAME)` by what `lookup` knows of it; `$$` is a `$`; what is not known stays as it is.
-/// Spec: <https://kubernetes.io/docs/tasks/inject-data-application/define-interdependent-environment-variables/>.
+/// Replaces each `$(NAME)` with its value from `lookup`, and `$$` with `$`. Unknown names are left unchanged.
+///
+/// See <https://kubernetes.io/docs/tasks/inject-data-application/define-interdependent-environment-variables/>.
 pub fn expand<'a>(input: &str, lookup: impl Fn(&str) -> Option<&'a str>) -> String {
     let mut output = String::with_capacity(input.len());
     let mut rest = input;
@@ -89,12 +90,12 @@ pub fn expand<'a>(input: &str, lookup: impl Fn(&str) -> Option<&'a str>) -> Stri
     output
 }
 
-/// FNV-1a, 64 bits: tells whether something changed; protects nothing.
+/// Returns a 64-bit FNV-1a hash for change detection. It is not cryptographically secure.
 #[must_use]
 pub fn fingerprint(parts: &[&[u8]]) -> u64 {
     let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
     for part in parts {
-        // Lengths keep parts apart.
+        // Length prefixes keep the part boundaries unambiguous.
         for byte in (part.len() as u64).to_be_bytes().iter().chain(*part) {
             hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
         }
@@ -107,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_read_as_go_prints_them() {
+    fn formats_durations_like_go() {
         let check = |duration: Duration, expect: &str| assert_eq!(go_duration(duration), expect);
         check(Duration::ZERO, "0s");
         check(Duration::from_secs(10), "10s");
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_are_replaced_and_escapes_kept() {
+    fn expands_variables_and_handles_escapes() {
         let check = |input: &str, expect: &str| {
             let known = |name: &str| (name == "A").then_some("1");
             assert_eq!(expand(input, known), expect, "{input}");

@@ -1,24 +1,25 @@
-//! Ids of the host that are a pod's own (`hostUsers: false`). Main type: [`Range`]; main function: [`choose`].
-//! Spec: <https://kubernetes.io/docs/tasks/configure-pod-container/user-namespaces/>.
+//! Allocates host UID and GID ranges for pods with user namespaces (`hostUsers: false`).
+//!
+//! See <https://kubernetes.io/docs/tasks/configure-pod-container/user-namespaces/>.
 
 use serde::{Deserialize, Serialize};
 
-/// The ids of a pod, unless `userNamespaces.idsPerPod` says otherwise, and what that has to be a multiple of.
+/// The default number of IDs per pod. `userNamespaces.idsPerPod` must be a multiple of it.
 pub const IDS: u32 = 1 << 16;
 
-/// Whose ids in subuid(5) and subgid(5) are for pods.
+/// The user whose ranges in subuid(5) and subgid(5) are used for pods.
 const KUBELET: &str = "kubelet";
 
-/// Ids in a row.
+/// A contiguous range of IDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Range {
-    /// The lowest.
+    /// The first ID.
     pub first: u32,
-    /// How many.
+    /// The number of IDs.
     pub count: u32,
 }
 
-/// All but the host's own, and the last, which has the number that means none.
+/// All blocks except the first, which the host uses, and the last, which contains the invalid ID.
 const ALL: Range = Range { first: IDS, count: u32::MAX - 2 * IDS + 1 };
 
 impl Range {
@@ -31,10 +32,10 @@ impl Range {
     }
 }
 
-/// The ids that a node has for pods, by the text of `/etc/subuid` and `/etc/subgid`.
+/// Returns the IDs available to pods, given the contents of `/etc/subuid` and `/etc/subgid`.
 ///
 /// # Errors
-/// Where those give some to `kubelet` that are of no use.
+/// Fails if the files give `kubelet` an unusable range.
 pub fn of_node(subuid: &str, subgid: &str) -> Result<Range, String> {
     let given = |text: &str| -> Vec<String> {
         let of_kubelet = text.lines().filter_map(|line| line.trim().strip_prefix(KUBELET)?.strip_prefix(':'));
@@ -52,12 +53,13 @@ pub fn of_node(subuid: &str, subgid: &str) -> Result<Range, String> {
         |range: &Range| range.first >= IDS && range.first.is_multiple_of(IDS) && range.count.is_multiple_of(IDS);
     range.filter(|range| is_whole(range) && range.end() <= ALL.end()).ok_or_else(|| {
         format!(
-            "/etc/subuid and /etc/subgid must give {KUBELET} one and the same range, whose start and length are multiples of {IDS}"
+            "/etc/subuid and /etc/subgid must give {KUBELET} the same single range, whose start and length \
+             are multiples of {IDS}"
         )
     })
 }
 
-/// The lowest ids of a node that no pod has.
+/// Returns the lowest free range of `count` IDs.
 #[must_use]
 pub fn choose(node: Range, count: u32, used: &[Range]) -> Option<Range> {
     let mut used = used.to_vec();
@@ -65,14 +67,14 @@ pub fn choose(node: Range, count: u32, used: &[Range]) -> Option<Range> {
     let mut free = Range { first: node.first, count };
     for range in used {
         if free.meets(range) {
-            // Pods may have had more or fewer of them when this one started.
+            // That pod may have started with a different `idsPerPod`.
             free.first = u32::try_from(range.end().next_multiple_of(u64::from(IDS))).ok()?;
         }
     }
     (free.end() <= node.end()).then_some(free)
 }
 
-/// How a pod's ids are written down: as upstream's kubelet does it.
+/// The on-disk record of a pod's IDs, in upstream's format.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Written {
@@ -88,15 +90,15 @@ struct Mapping {
     length: u32,
 }
 
-/// A pod's ids, as they are kept.
+/// Serializes a pod's ID range.
 #[must_use]
 pub fn write(range: Range) -> String {
     let all = vec![Mapping { host_id: range.first, container_id: 0, length: range.count }];
     let written = Written { uid_mappings: all.clone(), gid_mappings: all };
-    serde_json::to_string(&written).expect("numbers are JSON")
+    serde_json::to_string(&written).expect("numbers always serialize")
 }
 
-/// A pod's ids, as they were kept.
+/// Parses a serialized ID range.
 #[must_use]
 pub fn read(text: &str) -> Option<Range> {
     let written: Written = serde_json::from_str(text).ok()?;
@@ -112,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn no_two_pods_share_an_id() {
+    fn ranges_do_not_overlap() {
         let check = |count: u32, used: &[Range], expect: Option<Range>| {
             assert_eq!(choose(range(2, 4), count * IDS, used), expect, "{count} {used:?}");
         };
@@ -129,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_may_set_ids_aside() {
+    fn reads_node_range_from_subuid_and_subgid() {
         let check = |users: &str, groups: &str, expect: Option<Range>| {
             assert_eq!(of_node(users, groups).ok(), expect, "{users:?} {groups:?}");
         };
@@ -147,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_comes_back() {
+    fn range_round_trips() {
         let text = r#"{"uidMappings":[{"hostId":65536,"containerId":0,"length":65536}],"gidMappings":[{"hostId":65536,"containerId":0,"length":65536}]}"#;
         assert_eq!((read(text), write(range(1, 1)).as_str()), (Some(range(1, 1)), text));
         assert_eq!(read("{}"), None);

@@ -1,8 +1,10 @@
-//! Volumes as data: which folders, files and tokens a pod needs, and what each container mounts. Main type: [`VolumeSet`].
+//! Describes the directories, files and tokens that a pod's volumes need, and what each container mounts.
 //!
-//! Layout below `<pods_dir>/<uid>/volumes/<name>`. Files of a [`Source::Files`] are written as upstream's atomic writer does: into a new
-//! folder `..<time>`, then the link `..data` is swapped to it; each first path element is a link to `..data/<element>`.
-//! Spec: <https://kubernetes.io/docs/concepts/storage/volumes/>.
+//! Volumes live in `<pods_dir>/<uid>/volumes/<name>`. The files of a [`Source::Files`] volume are written like
+//! upstream's atomic writer: they go into a new directory `..<time>`, and then the symlink `..data` is switched to it.
+//! Each top-level path is a symlink to `..data/<element>`.
+//!
+//! See <https://kubernetes.io/docs/concepts/storage/volumes/>.
 
 use std::path::PathBuf;
 
@@ -27,70 +29,71 @@ pub use plan::{RefreshAt, VolumeError, driven, plan, refresh_at};
 /// All volumes of a pod.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct VolumeSet {
-    /// One each.
+    /// The volumes.
     pub volumes: Vec<Volume>,
-    /// Changes when any of them does. Never 0.
+    /// A hash that changes when any volume changes. Never 0.
     pub fingerprint: u64,
 }
 
-/// One volume.
+/// The desired state of one volume.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Volume {
-    /// Its name in the pod.
+    /// The volume's name in the pod spec.
     pub name: String,
-    /// Where it is on the host.
+    /// The path on the host.
     pub path: PathBuf,
-    /// What it is.
+    /// The volume's source.
     pub source: Source,
-    /// `fsGroup`: the volume is to belong to this group, be group-writable and set-group-id. Not for [`Source::Host`].
+    /// `fsGroup`: the volume is owned by this group, group-writable and setgid. Ignored for [`Source::Host`].
     pub group: Option<u32>,
 }
 
-/// What a volume is.
+/// The source of a volume.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Source {
-    /// A folder that is empty at first; mode 0777.
+    /// An `emptyDir`, with mode 0777.
     Empty {
-        /// What it is on.
+        /// The storage medium.
         medium: Medium,
-        /// Bytes of one in memory; `None` is the pod's memory limit or the host's half.
+        /// The size in bytes of a memory-backed volume. `None` means the pod's memory limit, or half of the host's
+        /// memory.
         size_bytes_max: Option<i64>,
     },
-    /// A path of the host, which the type describes.
+    /// A `hostPath`.
     Host {
-        /// What has to be there, or is made.
+        /// What must exist at the path, or is created there.
         check: HostCheck,
     },
-    /// A folder that outlives the pod, with what is in it.
+    /// A directory on the node whose contents outlive the pod.
     Kept {
-        /// It is made where it is missing, mode 0777.
+        /// Create the directory with mode 0777 if it is missing.
         make: bool,
-        /// What is in it is given to the group only where the folder itself is not the group's yet.
+        /// `OnRootMismatch`: apply `fsGroup` only if the top directory does not have it yet.
         root_only: bool,
     },
-    /// What a driver of CSI mounts.
+    /// A volume that a CSI driver mounts.
     Driven(Box<Driven>),
-    /// A folder of an NFS server.
+    /// An NFS export.
     Nfs {
-        /// As `server:/path`.
+        /// The source, as `server:/path`.
         from: String,
-        /// How it is mounted.
+        /// Mount options.
         options: Vec<String>,
     },
-    /// What is in an image; nobody writes to it.
+    /// The read-only contents of an image.
     Image {
-        /// As people write it.
+        /// The image reference.
         reference: String,
         /// `Always`, `Never` or `IfNotPresent`.
         policy: String,
         /// Names of the pull secrets.
         secrets: Vec<String>,
     },
-    /// Files, kept up to date. On a tmpfs if any is secret.
+    /// Files that are kept up to date. They are on a tmpfs if any is secret.
     Files {
-        /// Their content.
+        /// The files.
         files: Vec<File>,
-        /// Keep it in memory.
+        /// Whether to use a tmpfs.
         memory: bool,
     },
 }
@@ -102,50 +105,50 @@ pub enum Medium {
     Disk,
     /// Memory (tmpfs).
     Memory,
-    /// Memory in pages of so many bytes (hugetlbfs).
+    /// Huge pages of the given size in bytes (hugetlbfs).
     HugePages(u64),
 }
 
 /// `hostPath.type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HostCheck {
-    /// None.
+    /// No check.
     Unset,
-    /// A folder is there.
+    /// A directory must exist.
     Directory,
-    /// A folder is there or is made, mode 0755.
+    /// A directory must exist or is created with mode 0755.
     DirectoryOrCreate,
-    /// A file is there.
+    /// A file must exist.
     File,
-    /// A file is there or is made, mode 0644; its folder is not.
+    /// A file must exist or is created with mode 0644. Its parent directory is not created.
     FileOrCreate,
-    /// A unix socket is there.
+    /// A Unix socket must exist.
     Socket,
-    /// A character device is there.
+    /// A character device must exist.
     CharDevice,
-    /// A block device is there.
+    /// A block device must exist.
     BlockDevice,
 }
 
 /// A file in a volume.
 #[derive(Clone, Debug, PartialEq)]
 pub struct File {
-    /// Relative, without `..`.
+    /// The relative path, without `..`.
     pub path: String,
-    /// Permissions.
+    /// The file mode.
     pub mode: u32,
-    /// User that owns it; `None` is root.
+    /// The owner's UID. `None` means root.
     pub owner: Option<u32>,
-    /// What is in it.
+    /// The contents.
     pub content: Content,
 }
 
-/// What is in a file. `Debug` shows no bytes, for they may be secret.
+/// The contents of a file. `Debug` omits the bytes, because they may be secret.
 #[derive(Clone, PartialEq)]
 pub enum Content {
-    /// These bytes.
+    /// Literal bytes.
     Bytes(Vec<u8>),
-    /// A token to be requested, or the one had before if it is not yet to be renewed.
+    /// A service account token. An existing one is reused until it is due for renewal.
     Token(TokenRequest),
 }
 
@@ -158,18 +161,18 @@ impl std::fmt::Debug for Content {
     }
 }
 
-/// A token of the pod's service account, bound to the pod (and node).
+/// A request for a service account token that is bound to the pod and node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenRequest {
-    /// Unique in the pod: `<volume>/<path>`.
+    /// A key that is unique in the pod: `<volume>/<path>`.
     pub key: String,
-    /// Whose.
+    /// The service account's name.
     pub service_account: String,
-    /// For whom; `None` is the API server's own.
+    /// The audience. `None` means the API server.
     pub audience: Option<String>,
-    /// Seconds it is to be valid.
+    /// The requested lifetime in seconds.
     pub expiration_seconds: i64,
-    /// A token that is there is to be replaced.
+    /// Whether an existing token must be replaced.
     pub renew: bool,
 }
 

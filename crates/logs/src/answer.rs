@@ -1,29 +1,30 @@
-//! Lines that were found. Main type: [`Answer`]. It goes between members as JSON: fields may be added.
+//! Log search results. They are sent between members as JSON, and fields may be added.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// A container that wrote.
+/// A container that produced logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Source {
-    /// Where it ran.
+    /// The node that it ran on.
     pub node: String,
-    /// Its pod's namespace.
+    /// The pod's namespace.
     pub namespace: String,
-    /// Its pod.
+    /// The pod's name.
     pub pod: String,
-    /// Its pod's uid.
+    /// The pod's UID.
     pub uid: String,
-    /// Its name.
+    /// The container's name.
     pub container: String,
-    /// Its pod's labels.
+    /// The pod's labels.
     pub labels: BTreeMap<String, String>,
 }
 
 impl Source {
-    /// A label by the name that Loki and Prometheus can write; those of its place come before its pod's.
+    /// Returns a label by its sanitized name. The node, namespace, pod and container labels take precedence over the
+    /// pod's labels.
     #[must_use]
     pub fn label(&self, name: &str) -> Option<&str> {
         let place = self.place().into_iter().find(|(place, _)| *place == name);
@@ -31,7 +32,7 @@ impl Source {
         place.map(|(_, value)| value).or_else(own)
     }
 
-    /// All labels, so named.
+    /// Returns all labels with sanitized names.
     #[must_use]
     pub fn all_labels(&self) -> BTreeMap<String, String> {
         let own = self.labels.iter().map(|(key, value)| (plain(key), value.clone()));
@@ -44,7 +45,7 @@ impl Source {
     }
 }
 
-/// A label's key with an underscore for each character that Prometheus does not take.
+/// Replaces the characters that Prometheus does not allow in a label name with underscores.
 fn plain(key: &str) -> String {
     let mut plain: String = key.chars().map(|one| if one.is_ascii_alphanumeric() { one } else { '_' }).collect();
     if plain.starts_with(|first: char| first.is_ascii_digit()) {
@@ -53,36 +54,37 @@ fn plain(key: &str) -> String {
     plain
 }
 
-/// A line.
+/// A log line.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Line {
-    /// When it was read from the container: RFC 3339, UTC, nine digits; sorts as text.
+    /// When the line was read from the container, in RFC 3339 UTC with nine fractional digits, so that it sorts as
+    /// text.
     #[serde(rename = "t")]
     pub time: String,
-    /// Who wrote it: a place among the sources.
+    /// The index of its source.
     #[serde(rename = "s")]
     pub source: usize,
-    /// To standard error.
+    /// Whether it was written to stderr.
     #[serde(rename = "e", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_error: bool,
-    /// What it says.
+    /// The line's text.
     #[serde(rename = "l")]
     pub text: String,
 }
 
-/// What was found; a long answer comes in several parts.
+/// A search result. A large one is sent in several parts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Answer {
-    /// Who wrote. A part has those that came before it did not have.
+    /// The sources of the lines. Each part has only the sources that earlier parts did not.
     pub sources: Vec<Source>,
-    /// The lines, by time.
+    /// The lines, ordered by time.
     pub lines: Vec<Line>,
-    /// There are more than were asked for.
+    /// More lines match than the limit allows.
     pub more: bool,
-    /// The time was over before all was read.
+    /// The search timed out before reading everything.
     pub late: bool,
-    /// Bytes on disk of the files of that time, where only sources are asked for.
+    /// For a sources-only query, the size on disk of the files in the time range.
     #[serde(skip_serializing_if = "is_zero")]
     pub bytes: u64,
 }
@@ -92,7 +94,7 @@ fn is_zero(bytes: &u64) -> bool {
 }
 
 impl Answer {
-    /// Takes the next part of the same answer.
+    /// Appends the next part of the same result.
     pub fn extend(&mut self, part: Self) {
         self.sources.extend(part.sources);
         self.lines.extend(part.lines);
@@ -101,7 +103,7 @@ impl Answer {
         self.bytes += part.bytes;
     }
 
-    /// Cuts it into parts of some so many bytes of text.
+    /// Splits the result into parts of about `bytes` of text.
     #[must_use]
     pub fn parts(mut self, bytes: usize) -> Vec<Self> {
         let (mut parts, mut size) = (vec![Self { sources: std::mem::take(&mut self.sources), ..Self::default() }], 0);
@@ -120,7 +122,7 @@ impl Answer {
         parts
     }
 
-    /// The answers of several nodes to one question, as one.
+    /// Merges the results of several nodes for one query.
     #[must_use]
     pub fn merge(answers: impl IntoIterator<Item = Self>, limit: usize, newest: bool) -> Self {
         let mut merged = Self::default();
@@ -135,20 +137,20 @@ impl Answer {
 }
 
 impl Answer {
-    /// The total length of its lines.
+    /// Returns the total length of the lines.
     #[must_use]
     pub fn text_bytes(&self) -> usize {
         self.lines.iter().map(|line| line.time.len() + line.text.len()).sum()
     }
 
-    /// Leaves as many lines as were asked for.
+    /// Truncates the result to `limit` lines.
     pub fn limit(&mut self, limit: usize, newest: bool) {
         self.more |= cut(&mut self.lines, limit, usize::MAX, newest);
     }
 }
 
-/// Sorts lines by time and leaves those that were asked for; of the oldest also all of the last instant: whoever asks for what follows
-/// misses none. Tells whether any had to go.
+/// Sorts lines by time and applies the limits. When keeping the oldest, all lines with the last timestamp are kept, so
+/// that the next page misses none. Returns whether any were dropped.
 pub(crate) fn cut(lines: &mut Vec<Line>, limit: usize, bytes: usize, newest: bool) -> bool {
     lines.sort_by(|one, other| (&one.time, one.source).cmp(&(&other.time, other.source)));
     if newest {
@@ -192,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_merged_by_time_and_cut_between_two_instants() {
+    fn merges_by_time_and_cuts_between_timestamps() {
         check(9, false, "abcde", false);
         check(2, false, "ab", true);
         check(3, false, "abcd", true);
@@ -202,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_answer_comes_in_parts() {
+    fn splits_large_result_into_parts() {
         let whole = Answer { more: true, bytes: 7, ..answer("a", &[("1", "aa"), ("2", "bb"), ("3", "cc")]) };
         let parts = whole.clone().parts(3);
         assert_eq!(parts.iter().map(|part| part.lines.len()).collect::<Vec<_>>(), [2, 1]);
@@ -212,9 +214,9 @@ mod tests {
     }
 
     #[test]
-    fn the_stored_sample_is_read_and_written() {
+    fn stored_sample_round_trips() {
         const SAMPLE: &str = r#"{"sources":[{"node":"n","namespace":"d","pod":"p","uid":"u","container":"c","labels":{"app":"web"}}],"lines":[{"t":"2026-01-02T03:04:05.000000006Z","s":0,"e":true,"l":"x"}],"more":true,"late":false}"#;
-        let answer: Answer = serde_json::from_str(SAMPLE).expect("an answer");
+        let answer: Answer = serde_json::from_str(SAMPLE).expect("a result");
         assert_eq!(serde_json::to_string(&answer).expect("JSON"), SAMPLE);
     }
 }

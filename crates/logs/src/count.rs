@@ -1,4 +1,4 @@
-//! Counts lines where they lie, so that only numbers go between nodes. Main items: [`count`] and [`Tally`].
+//! Counts log lines on the node that has them, so that only the counts are sent between nodes.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -12,61 +12,61 @@ use crate::{
     search::{Span, each_line},
 };
 
-/// Numbers of one answer.
+/// Maximum number of values in one result.
 pub const NUMBERS_MAX: usize = 2_000_000;
 
-/// What is to be counted. Times are nanoseconds of Unix time; fields may be added.
+/// A count query. Times are in Unix nanoseconds. Fields may be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Count {
-    /// Which lines, but for their time.
+    /// Selects the lines. Its time range is ignored.
     pub lines: Question,
-    /// The first step.
+    /// The time of the first step.
     pub start: i64,
-    /// From one to the next.
+    /// The interval between steps.
     pub step: i64,
-    /// How many.
+    /// The number of steps.
     pub steps: usize,
-    /// Each counts the lines of so long before it, its own instant included.
+    /// Each step counts the lines in this duration before it, including its own instant.
     pub range: i64,
-    /// Their bytes, not the lines.
+    /// Count bytes instead of lines.
     pub bytes: bool,
-    /// By level, too.
+    /// Also group by log level.
     pub levels: bool,
 }
 
-/// How many lines one source wrote.
+/// The counts of one source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Counted {
-    /// Who wrote.
+    /// The source.
     pub source: Source,
-    /// To standard error.
+    /// Whether the lines were written to stderr.
     pub is_error: bool,
-    /// How serious; empty where that is not asked for.
+    /// The log level, or empty if not grouped by level.
     pub level: String,
-    /// Steps, and how many lines or bytes there were; none where there was nothing.
+    /// Step indexes with their line or byte counts. Empty steps are omitted.
     pub values: Vec<(usize, u64)>,
 }
 
-/// An answer; a long one comes in several parts.
+/// The result of a count query. A large one is sent in several parts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Counts {
-    /// By source.
+    /// The counts by source.
     pub series: Vec<Counted>,
-    /// The time was over before all was read.
+    /// The count timed out before reading everything.
     pub late: bool,
 }
 
 impl Counts {
-    /// Takes the next part of the same answer.
+    /// Appends the next part of the same result.
     pub fn extend(&mut self, part: Self) {
         self.series.extend(part.series);
         self.late |= part.late;
     }
 
-    /// Cuts it into parts of so many numbers, or somewhat more.
+    /// Splits the result into parts of at least about `numbers` values.
     #[must_use]
     pub fn parts(self, numbers: usize) -> Vec<Self> {
         let (mut parts, mut size) = (vec![Self { late: self.late, ..Self::default() }], 0);
@@ -82,7 +82,8 @@ impl Counts {
     }
 }
 
-/// Numbers as they grow. A line counts for all steps within whose range it is: where these begin and where they end is all that is noted.
+/// Accumulates counts. A line counts for every step whose range contains it, so only the first and last such step are
+/// recorded.
 #[derive(Debug)]
 pub struct Tally<'a> {
     count: &'a Count,
@@ -90,13 +91,13 @@ pub struct Tally<'a> {
 }
 
 impl<'a> Tally<'a> {
-    /// Nothing yet.
+    /// Creates an empty tally.
     #[must_use]
     pub fn new(count: &'a Count) -> Self {
         Self { count, series: BTreeMap::new() }
     }
 
-    /// The time whose lines count at all.
+    /// Returns the time range of the lines that count for any step.
     #[must_use]
     pub fn span(count: &Count) -> Option<(Timestamp, Timestamp)> {
         let last = i128::from(count.start) + i128::from(count.step) * count.steps.saturating_sub(1) as i128;
@@ -109,7 +110,7 @@ impl<'a> Tally<'a> {
         let time = std::str::from_utf8(time).ok().and_then(|time| time.parse::<Timestamp>().ok());
         let Some(at) = time.and_then(|time| i64::try_from(time.as_nanosecond()).ok()) else { return };
         let Count { start, step, range, steps, .. } = *self.count;
-        // The first step that is not before the line, and the first whose range begins after it.
+        // The first step at or after the line, and the first step whose range starts after it.
         let place =
             |at: i64| usize::try_from(at.saturating_sub(start).saturating_add(step - 1).div_euclid(step)).unwrap_or(0);
         let (first, end) = (place(at), place(at.saturating_add(range)).min(steps));
@@ -128,10 +129,10 @@ impl<'a> Tally<'a> {
         if numbers > NUMBERS_MAX { Err(QuestionError::TooMuch) } else { Ok(()) }
     }
 
-    /// The numbers, by the sources whose places were given.
+    /// Returns the counts. `sources` resolves the indexes passed to `add`.
     ///
     /// # Errors
-    /// If there could be more than [`NUMBERS_MAX`] of them.
+    /// Fails if there could be more than [`NUMBERS_MAX`] values.
     pub fn counts(self, sources: &[Source], late: bool) -> Result<Counts, QuestionError> {
         self.check_size()?;
         let steps = self.count.steps;
@@ -150,10 +151,10 @@ impl<'a> Tally<'a> {
     }
 }
 
-/// Counts lines in `root`; `is_late` is polled meanwhile, and counting stops with a partial result once it is true.
+/// Counts lines in `root`. Polls `is_late`, and returns a partial result once it is true.
 ///
 /// # Errors
-/// What is wrong with the question, or that there would be too many numbers.
+/// Fails if the query is invalid or there would be too many values.
 pub fn count(root: &Path, node: &str, count: &Count, is_late: impl Fn() -> bool) -> Result<Counts, QuestionError> {
     let sieve = Sieve::new(&count.lines)?;
     let (Some((since, until)), 1..) = (Tally::span(count), count.step) else { return Ok(Counts::default()) };
@@ -172,10 +173,10 @@ pub fn count(root: &Path, node: &str, count: &Count, is_late: impl Fn() -> bool)
     tally.counts(&found.into_iter().map(|(source, _)| source).collect::<Vec<_>>(), late)
 }
 
-/// Counts lines that were found already.
+/// Counts the lines of a search result.
 ///
 /// # Errors
-/// If there would be too many numbers.
+/// Fails if there would be too many values.
 pub fn of(answer: &Answer, count: &Count) -> Result<Counts, QuestionError> {
     let mut tally = Tally::new(count);
     answer
@@ -191,7 +192,7 @@ mod tests {
 
     const SECOND: i64 = 1_000_000_000;
 
-    /// What lines at these seconds count for at the steps 10, 20 and 30.
+    /// Checks the counts at steps 10, 20 and 30 for lines at these seconds.
     fn check(range: i64, bytes: bool, seconds: &[i64], expect: &[(usize, u64)]) {
         let count =
             Count { start: 10 * SECOND, step: 10 * SECOND, steps: 3, range: range * SECOND, bytes, ..Count::default() };
@@ -200,12 +201,12 @@ mod tests {
             let time = Timestamp::from_second(*second).expect("a time").to_string();
             tally.add(0, false, time.as_bytes(), b"abc");
         }
-        let counts = tally.counts(&[Source::default()], false).expect("few numbers");
+        let counts = tally.counts(&[Source::default()], false).expect("within the limit");
         assert_eq!(counts.series.first().map_or(&[][..], |one| &one.values), expect, "{range} {seconds:?}");
     }
 
     #[test]
-    fn a_line_counts_for_each_step_within_whose_range_it_is() {
+    fn line_counts_for_each_step_in_range() {
         check(10, false, &[1, 10, 11, 35], &[(0, 2), (1, 1)]);
         check(10, false, &[0, 31], &[]);
         check(20, false, &[5, 25], &[(0, 1), (1, 1), (2, 1)]);
@@ -214,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stored_sample_is_read_and_written() {
+    fn stored_sample_round_trips() {
         const SAMPLE: &str = r#"{"series":[{"source":{"node":"n","namespace":"d","pod":"p","uid":"u","container":"c","labels":{}},"isError":true,"level":"error","values":[[0,5]]}],"late":false}"#;
         let counts: Counts = serde_json::from_str(SAMPLE).expect("counts");
         assert_eq!(serde_json::to_string(&counts).expect("JSON"), SAMPLE);
@@ -222,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn sources_times_steps_is_limited_before_the_numbers_are_made() {
+    fn size_is_limited_before_allocating() {
         let line = |source| crate::Line { time: "1970-01-01T00:00:00Z".into(), source, ..crate::Line::default() };
         let answer =
             Answer { sources: vec![Source::default(); 200], lines: (0..200).map(line).collect(), ..Answer::default() };

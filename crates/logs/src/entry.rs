@@ -1,20 +1,20 @@
-//! Lines of log files: `<time> <stream> <tag> <content>`, and how parts become whole lines again. Main type: [`Assembler`].
+//! Parses CRI log entries (`<time> <stream> <tag> <content>`) and reassembles partial entries into lines.
 
 use jiff::Timestamp;
 use memchr::{memchr, memmem};
 
-/// Longest line that is put together, in bytes; the rest of a longer one is left out.
+/// Maximum length of a reassembled line, in bytes. Longer lines are truncated.
 const TEXT_BYTES_MAX: usize = 256 << 10;
 
-/// How a line is marked that goes on in the next entry.
+/// The markers of an entry that continues in the next one.
 const PARTIAL: [&[u8]; 2] = [b" stdout P ", b" stderr P "];
 
-/// A time as entries have it: it sorts as text.
+/// Formats a time as in log entries, so that it sorts as text.
 pub(crate) fn time_text(time: Timestamp) -> String {
     format!("{time:.9}")
 }
 
-/// One entry; `None` where a write was torn.
+/// One log entry. Parsing returns `None` for a torn write.
 pub(crate) struct Entry<'a> {
     pub(crate) time: &'a [u8],
     pub(crate) is_error: bool,
@@ -26,7 +26,7 @@ impl<'a> Entry<'a> {
     pub(crate) fn parse(line: &'a [u8]) -> Option<Self> {
         let end = memchr(b' ', line)?;
         let (time, rest) = line.split_at(end);
-        // " stdout F " and " stderr P " are of one length.
+        // " stdout F " and " stderr P " have the same length.
         let (head, content) = rest.split_at_checked(10)?;
         let is_error = match &head[..8] {
             b" stdout " => false,
@@ -42,20 +42,21 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// Whether some line in these bytes has more than one entry.
+/// Returns whether any line in these bytes is split across entries.
 pub(crate) fn has_parts(bytes: &[u8]) -> bool {
     PARTIAL.iter().any(|mark| memmem::find(bytes, mark).is_some())
 }
 
-/// Puts lines together.
+/// Reassembles partial entries into lines.
 #[derive(Debug, Default)]
 pub struct Assembler {
-    /// Of output and errors: the time of the first part, and what is there.
+    /// For stdout and stderr: the time of the first part and the text so far.
     unfinished: [Option<(Vec<u8>, Vec<u8>)>; 2],
 }
 
 impl Assembler {
-    /// Takes an entry without its newline, and gives the line that it completes to `take`: its time, whether it is an error's, and its text.
+    /// Processes an entry without its newline. If it completes a line, calls `take` with the line's time, whether it is
+    /// from stderr, and its text.
     pub fn push(&mut self, line: &[u8], take: &mut impl FnMut(&[u8], bool, &[u8])) {
         let Some(entry) = Entry::parse(line) else { return };
         let unfinished = &mut self.unfinished[usize::from(entry.is_error)];
@@ -74,7 +75,7 @@ impl Assembler {
         }
     }
 
-    /// The file has ended: what began counts as it is.
+    /// Flushes the unfinished lines at the end of a file.
     pub fn finish(&mut self, take: &mut impl FnMut(&[u8], bool, &[u8])) {
         for (is_error, unfinished) in [false, true].into_iter().zip(&mut self.unfinished) {
             if let Some((time, text)) = unfinished.take() {
@@ -104,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_become_lines() {
+    fn reassembles_partial_lines() {
         check("1 stdout F a b\n2 stderr F \n", &[("1", false, "a b"), ("2", true, "")]);
         check("1 stdout P a\n2 stderr F e\n3 stdout P b\n4 stdout F c", &[("2", true, "e"), ("1", false, "abc")]);
         check("1 stdout P a", &[("1", false, "a")]);

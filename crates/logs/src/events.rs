@@ -1,8 +1,9 @@
-//! Events that the cluster's state has no more, as lines that are searched like others. Main items: [`Journal`], which keeps them, and [`search`].
+//! Retains Events after they are deleted from the store, as searchable log lines. [`Journal`] writes them and
+//! [`search`] reads them.
 //!
-//! Each is a line whose text is the object, by a source with the labels `job="events"`, `namespace`, `kind`, `name`, `type` and `reason`.
-//! `events/new.log` grows; what was written there is put aside, compressed, with its span in its name. Several nodes may have the same
-//! event: whoever merges their answers leaves one ([`distinct`]).
+//! Each line's text is the Event object. Its source has the labels `job="events"`, `namespace`, `kind`, `name`, `type`
+//! and `reason`. Events are appended to `events/new.log`, which is rotated into compressed files named after their time
+//! span. Several nodes may hold the same Event, so merged results are deduplicated with [`distinct`].
 
 mod journal;
 
@@ -27,22 +28,23 @@ use crate::{
 
 pub use journal::Journal;
 
-/// The value of the label `job` that all of them have, and nothing else.
+/// The label that all Event streams have, and no container log has.
 pub const JOB: (&str, &str) = ("job", "events");
 
-/// The folder of these files, in that of logs.
+/// The subdirectory of the log directory that holds these files.
 const FOLDER: &str = "events";
 
-/// The file that grows.
+/// The file being appended to.
 const OPEN: &str = "new.log";
 
 /// Distinct label sets that a search for sources returns. Almost every event has its own.
 const SOURCES_MAX: usize = 10_000;
 
-/// Labels whose values are somewhere in an event's text.
+/// Labels whose values appear in an Event's text.
 const LABELS: [&str; 5] = ["namespace", "kind", "name", "type", "reason"];
 
-/// Whether conditions may mean events: only where they ask for a `job`, so that a search for lines of containers finds no others.
+/// Returns whether the matchers select Events. They must explicitly match `job`, so that searches for container logs
+/// return no Events.
 #[must_use]
 pub fn are_meant(matchers: &[Matcher]) -> bool {
     let asks = |value: &str| {
@@ -52,7 +54,7 @@ pub fn are_meant(matchers: &[Matcher]) -> bool {
     asks(JOB.1) && !asks("")
 }
 
-/// When an event was last seen.
+/// Returns when an Event last occurred.
 fn seen(event: &Value) -> Option<Timestamp> {
     let times = ["/series/lastObservedTime", "/lastTimestamp", "/eventTime", "/metadata/creationTimestamp"];
     times.into_iter().find_map(|at| event.pointer(at)?.as_str()?.parse().ok())
@@ -71,7 +73,7 @@ fn source(event: &Value) -> Source {
     Source { namespace: meta::namespace(event).to_owned(), labels, ..Source::default() }
 }
 
-/// What is kept of it: all but who wrote which field.
+/// Serializes an Event without its managed fields.
 fn text(mut event: Value) -> String {
     if let Some(metadata) = event.get_mut("metadata").and_then(Value::as_object_mut) {
         metadata.remove("managedFields");
@@ -79,7 +81,7 @@ fn text(mut event: Value) -> String {
     event.to_string()
 }
 
-/// The line of an event, if it is one that the question means.
+/// Returns an Event's source and line if it matches.
 #[must_use]
 pub fn line(event: Value, sieve: &Sieve) -> Option<(Source, Line)> {
     let (source, time) = (source(&event), seen(&event)?);
@@ -93,10 +95,10 @@ fn is_selected(event: &Value, source: &Source, sieve: &Sieve) -> bool {
     sieve.takes(source) && sieve.created(&source.namespace).is_none_or(|created| revision() >= created.revision)
 }
 
-/// Those of some events that a question means.
+/// Returns the given Events that match a query.
 ///
 /// # Errors
-/// What is wrong with the question.
+/// Fails if the query is invalid.
 pub fn choose(events: impl Iterator<Item = Value>, question: &Question) -> Result<Answer, QuestionError> {
     let sieve = Sieve::new(question)?;
     let mut found = Found::new(question, &sieve);
@@ -108,14 +110,14 @@ pub fn choose(events: impl Iterator<Item = Value>, question: &Question) -> Resul
     Ok(found.answer(false))
 }
 
-/// Searches what is kept in `root`; `is_late` is polled during the search, which stops with a partial result once it is true.
+/// Searches the retained Events in `root`. Polls `is_late`, and returns a partial result once it is true.
 ///
 /// # Errors
-/// What is wrong with the question. A file that cannot be read is left out: it may have gone meanwhile.
+/// Fails if the query is invalid. An unreadable file is skipped, because it may have just been deleted.
 pub fn search(root: &Path, question: &Question, is_late: impl Fn() -> bool) -> Result<Answer, QuestionError> {
     let sieve = Sieve::new(question)?;
     let mut found = Found::new(question, &sieve);
-    // In this order: what is put aside meanwhile is found twice, not never.
+    // Read the open file first, so that a concurrent rotation causes duplicates rather than gaps.
     let open = fs::read(root.join(FOLDER).join(OPEN)).unwrap_or_default();
     let mut late = !found.search(&open, &is_late);
     let mut logs = kept(root);
@@ -135,14 +137,14 @@ fn kept(root: &Path) -> Vec<Log> {
     files(&root.join(FOLDER)).into_iter().filter_map(Log::kept).collect()
 }
 
-/// What was found so far.
+/// The results collected so far.
 struct Found<'a> {
     sieve: &'a Sieve,
     catch: Catch,
     /// Filled only if `only_sources` is set.
     sources: BTreeSet<Source>,
     has_more_sources: bool,
-    /// Text that an event must have somewhere to be meant: most need not be read.
+    /// Substrings that a matching Event must contain. They avoid parsing most Events.
     needles: Vec<Finder<'static>>,
     only_sources: bool,
 }
@@ -150,7 +152,7 @@ struct Found<'a> {
 impl<'a> Found<'a> {
     fn new(question: &Question, sieve: &'a Sieve) -> Self {
         let is_needle = |one: &&Matcher| one.operator == Operator::Is && LABELS.contains(&&*one.label);
-        // As JSON has it, without the quotes.
+        // The JSON-escaped value without its quotes.
         let needle = |one: &Matcher| Finder::new(Value::from(&*one.value).to_string().trim_matches('"')).into_owned();
         let needles = question.matchers.iter().filter(is_needle).map(needle).collect();
         let (catch, sources) = (Catch::new(question), BTreeSet::new());
@@ -182,7 +184,7 @@ impl<'a> Found<'a> {
             return;
         }
         if !self.only_sources {
-            // Most lines are dropped again, so their sources are not kept: `answer` derives those of the rest.
+            // Most lines are dropped again, so their sources are not kept. `finish` derives the sources of the rest.
             self.catch.push(0, time.as_bytes(), false, text.as_bytes());
         } else if self.sources.len() < SOURCES_MAX {
             self.sources.insert(source);
@@ -209,7 +211,7 @@ impl<'a> Found<'a> {
     }
 }
 
-/// What tells one event from another, and which of two copies is the newer.
+/// The fields that identify an Event and order its copies.
 #[derive(Deserialize)]
 struct Identity {
     metadata: Metadata,
@@ -222,7 +224,7 @@ struct Metadata {
     resource_version: String,
 }
 
-/// Leaves the newest copy of each event.
+/// Keeps only the newest copy of each Event.
 pub fn distinct(answer: &mut Answer) {
     let identity =
         |line: &Line| serde_json::from_str::<Identity>(&line.text).map(|one| one.metadata).unwrap_or_default();
@@ -247,7 +249,7 @@ mod tests {
     use super::*;
     use crate::keep::Limits;
 
-    /// An event of a pod, last seen at a second.
+    /// Returns a pod's Event that last occurred at `second`.
     fn event(pod: &str, second: u8, revision: u8) -> Value {
         json!({
             "kind": "Event", "metadata": {
@@ -265,7 +267,7 @@ mod tests {
 
     fn found(root: &Path, matchers: &[Matcher], question: Question) -> String {
         let question = Question { matchers: matchers.to_vec(), newest: true, limit: 10, ..question };
-        let answer = search(root, &question, || false).expect("an answer");
+        let answer = search(root, &question, || false).expect("a result");
         assert!(answer.lines.iter().all(|line| !line.text.contains("managedFields")));
         let one = |line: &Line| {
             let event: Value = serde_json::from_str(&line.text).expect("an event");
@@ -275,13 +277,13 @@ mod tests {
     }
 
     #[test]
-    fn events_are_found_until_they_are_too_old() {
-        let root = tempfile::tempdir().expect("a folder");
+    fn finds_events_until_they_expire() {
+        let root = tempfile::tempdir().expect("a directory");
         let root = root.path();
         let mut journal = Journal::open(root.to_owned()).expect("opens");
         assert_eq!((journal.last(), found(root, &[], Question::default())), (0, String::new()));
         journal.append(vec![event("a", 5, 7), event("b", 2, 8)]).expect("writes");
-        journal.put_aside().expect("puts aside");
+        journal.put_aside().expect("rotates");
         journal.append(vec![event("a", 9, 9)]).expect("writes");
         let open = root.join("events/new.log");
         OpenOptions::new().append(true).open(&open).and_then(|mut file| file.write_all(b"torn")).expect("writes");
@@ -304,10 +306,10 @@ mod tests {
     }
 
     #[test]
-    fn of_several_copies_the_newest_stays() {
+    fn keeps_newest_copy() {
         let events = [event("a", 1, 9), event("a", 1, 10), event("b", 1, 3), event("a", 1, 8)];
         let question = Question { limit: 10, ..Question::default() };
-        let mut answer = choose(events.into_iter(), &question).expect("an answer");
+        let mut answer = choose(events.into_iter(), &question).expect("a result");
         distinct(&mut answer);
         let versions: Vec<bool> =
             answer.lines.iter().map(|line| line.text.contains("\"10\"") || line.text.contains("\"3\"")).collect();
@@ -315,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn only_who_asks_for_a_job_means_events() {
+    fn events_require_job_matcher() {
         assert!(are_meant(&[matcher("job", "events"), matcher("namespace", "a")]));
         assert!(!are_meant(&[matcher("namespace", "a")]) && !are_meant(&[matcher("job", "x")]));
         let any = |value: &str| [Matcher { operator: Operator::Matches, ..matcher("job", value) }];
@@ -331,17 +333,17 @@ mod tests {
         let created = [("shop".to_owned(), crate::Creation { time: Timestamp::UNIX_EPOCH, revision: 8 })].into();
         let question = Question { created, ..Question::default() };
         assert_eq!(found(root.path(), &[], question.clone()), "new-1");
-        let sources = search(root.path(), &Question { only_sources: true, ..question }, || false).expect("an answer");
+        let sources = search(root.path(), &Question { only_sources: true, ..question }, || false).expect("a result");
         assert_eq!(sources.sources.iter().map(|source| source.label("name")).collect::<Vec<_>>(), [Some("new")]);
     }
 
     #[test]
     fn each_line_keeps_its_source_and_sources_are_limited() {
         let events = || (0..=SOURCES_MAX).map(|number| event(&number.to_string(), 1, 1));
-        let answer = choose(events().take(3), &Question { limit: 3, ..Question::default() }).expect("an answer");
+        let answer = choose(events().take(3), &Question { limit: 3, ..Question::default() }).expect("a result");
         let names: Vec<_> = answer.lines.iter().filter_map(|line| answer.sources[line.source].label("name")).collect();
         assert_eq!(names, ["0", "1", "2"]);
-        let answer = choose(events(), &Question { only_sources: true, ..Question::default() }).expect("an answer");
+        let answer = choose(events(), &Question { only_sources: true, ..Question::default() }).expect("a result");
         assert_eq!((answer.sources.len(), answer.more), (SOURCES_MAX, true));
     }
 }

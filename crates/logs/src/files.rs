@@ -1,7 +1,8 @@
-//! Which logs there are, and of when. Main type: [`Log`].
+//! Finds log files and their time spans.
 //!
-//! `pods/<namespace>_<name>_<uid>/<container>/<attempt>.log` is what a container writes, with `.1`, `.2` and so on what was put aside when it
-//! was full; `kept/` has the same folders, of containers that are gone, and in each file's name its first and last instant:
+//! A container writes
+//! `pods/<namespace>_<name>_<uid>/<container>/<attempt>.log`, which is rotated to `.1`, `.2` and so on. `kept/` has the
+//! same layout for deleted containers, with the first and last timestamp in each file name:
 //! `0.log.2.<nanoseconds>-<nanoseconds>.zst`.
 
 use std::{
@@ -16,32 +17,32 @@ use jiff::Timestamp;
 
 use crate::{Sieve, Source, entry::Entry, labels};
 
-/// Of what runs, or ended a moment ago.
+/// The directory for running and recently exited containers.
 pub(crate) const PODS: &str = "pods";
 
-/// Of what is gone.
+/// The directory for deleted containers.
 pub(crate) const KEPT: &str = "kept";
 
-/// How a kept file's name ends.
+/// The extension of an archived file.
 pub(crate) const COMPRESSED: &str = "zst";
 
-/// Bytes of one file that are read: files are put aside at 10 MiB, in a flood at 25.
+/// Maximum number of bytes to read from a file. Files rotate at 10 MiB, or at up to 25 MiB under heavy logging.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// Bytes in which a file's first time is.
+/// The number of leading bytes that contain a file's first timestamp.
 const HEAD_BYTES: u64 = 64;
 
-/// One file.
+/// A log file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Log {
     pub(crate) path: PathBuf,
-    /// Nanoseconds of Unix time of its first line and, at most, of its last.
+    /// The time of its first line and an upper bound for its last, in Unix nanoseconds.
     pub(crate) span: (i64, i64),
     is_kept: bool,
 }
 
 impl Log {
-    /// A file that a container writes or wrote; `None` for one without a line.
+    /// Inspects an uncompressed container log. Returns `None` if it has no line.
     fn plain(path: PathBuf) -> Option<Self> {
         let file = File::open(&path).ok()?;
         let written = file.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
@@ -52,7 +53,7 @@ impl Log {
         Some(Self { path, span: (first, last.max(first)), is_kept: false })
     }
 
-    /// One that is kept; `None` for what is no such.
+    /// Parses the name of an archived file. Returns `None` for any other file.
     pub(crate) fn kept(path: PathBuf) -> Option<Self> {
         let name = path.file_name()?.to_str()?;
         let span = name.strip_suffix(COMPRESSED)?.strip_suffix('.')?.rsplit('.').next()?;
@@ -61,12 +62,12 @@ impl Log {
         Some(Self { span, path, is_kept: true })
     }
 
-    /// Whether a line of it may be of this time.
+    /// Returns whether the file may have lines in this time range.
     pub(crate) fn overlaps(&self, since: i64, until: i64) -> bool {
         self.span.1 >= since && self.span.0 < until
     }
 
-    /// All of it.
+    /// Reads and decompresses the whole file.
     pub(crate) fn read(&self) -> io::Result<Vec<u8>> {
         let (file, mut bytes) = (File::open(&self.path)?, Vec::new());
         match self.is_kept {
@@ -77,15 +78,15 @@ impl Log {
     }
 }
 
-/// The time of an entry.
+/// Returns an entry's time in Unix nanoseconds.
 pub(crate) fn nanos(line: &[u8]) -> Option<i64> {
     let time = std::str::from_utf8(Entry::parse(line)?.time).ok()?;
     i64::try_from(time.parse::<Timestamp>().ok()?.as_nanosecond()).ok()
 }
 
-/// The containers that a question means, with their files.
+/// Returns the matching containers and their files.
 pub(crate) fn sources(root: &Path, node: &str, sieve: &Sieve) -> Vec<(Source, Vec<Log>)> {
-    // In this order: what is put away meanwhile is found twice, not never.
+    // List running pods first, so that concurrent archiving causes duplicates rather than gaps.
     let running = folders(&root.join(PODS));
     let names: BTreeSet<String> = folders(&root.join(KEPT)).into_iter().chain(running).collect();
     let mut found = Vec::new();
@@ -109,21 +110,21 @@ pub(crate) fn sources(root: &Path, node: &str, sieve: &Sieve) -> Vec<(Source, Ve
     found
 }
 
-/// What containers write to.
+/// The files that containers write to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Written {
-    /// A file for each attempt of a container, also of one that has ended.
+    /// One file per container attempt, including attempts that have exited.
     pub logs: Vec<(Source, PathBuf)>,
-    /// Where more of them may come: they can be watched.
+    /// The directories to watch for new files.
     pub folders: BTreeSet<PathBuf>,
 }
 
-/// The files that the containers write to which a question means.
+/// Returns the files that the matching containers write to.
 #[must_use]
 pub fn written(root: &Path, node: &str, sieve: &Sieve) -> Written {
     let mut written =
         Written { folders: [PODS, labels::FOLDER].map(|name| root.join(name)).into(), ..Written::default() };
-    // Without these there would be nothing to watch.
+    // The directories must exist to be watched.
     written.folders.iter().for_each(|folder| drop(fs::create_dir_all(folder)));
     for name in folders(&root.join(PODS)) {
         let Some(of_pod) = source(root, node, &name).filter(|pod| sieve.takes_namespace(&pod.namespace)) else {
@@ -143,7 +144,7 @@ pub fn written(root: &Path, node: &str, sieve: &Sieve) -> Written {
     written
 }
 
-/// A pod by the name of its folder.
+/// Returns the source for a pod's log directory.
 fn source(root: &Path, node: &str, folder: &str) -> Option<Source> {
     let [namespace, pod, uid] = parts(folder)?.map(ToOwned::to_owned);
     Some(Source {
@@ -156,7 +157,7 @@ fn source(root: &Path, node: &str, folder: &str) -> Option<Source> {
     })
 }
 
-/// Namespace, name and uid of a pod's folder.
+/// Splits a pod's directory name into namespace, name and UID.
 pub(crate) fn parts(folder: &str) -> Option<[&str; 3]> {
     let mut parts = folder.splitn(3, '_');
     Some([parts.next()?, parts.next()?, parts.next()?])
@@ -165,7 +166,7 @@ pub(crate) fn parts(folder: &str) -> Option<[&str; 3]> {
 fn logs([running, kept]: &[PathBuf; 2], container: &str) -> Vec<Log> {
     let mut logs: Vec<Log> = files(&running.join(container)).into_iter().filter_map(Log::plain).collect();
     for log in files(&kept.join(container)).into_iter().filter_map(Log::kept) {
-        // One that is being put away is still here.
+        // A file that is being archived still exists in its original place.
         if !logs.iter().any(|known| !known.is_kept && known.span.0 == log.span.0) {
             logs.push(log);
         }
@@ -173,14 +174,14 @@ fn logs([running, kept]: &[PathBuf; 2], container: &str) -> Vec<Log> {
     logs
 }
 
-/// Names of the folders in a folder, or of links to such.
+/// Returns the names of the subdirectories and symbolic links in a directory.
 pub(crate) fn folders(path: &Path) -> Vec<String> {
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
     let folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir() || kind.is_symlink()));
     folders.filter_map(|entry| entry.file_name().into_string().ok()).collect()
 }
 
-/// The files in a folder.
+/// Returns the regular files in a directory.
 pub(crate) fn files(path: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
     entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_file())).map(|entry| entry.path()).collect()

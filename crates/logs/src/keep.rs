@@ -1,6 +1,6 @@
-//! Keeps logs past the end of their containers, compressed, for a time and within a size. Main functions: [`put_away`], [`trim`].
+//! Archives the logs of deleted containers, compressed, within age and size limits.
 //!
-//! What is kept lies in the node's own folder: those who collect logs see pods come and go as on any node.
+//! The archive is in the node's own directory, so log collectors see pods come and go as on any other node.
 
 use std::{
     collections::BTreeSet,
@@ -14,19 +14,19 @@ use crate::{
     labels,
 };
 
-/// How much work goes into a file: text shrinks to a tenth all the same.
+/// The zstd level. Even this compresses text to a tenth.
 pub(crate) const LEVEL: i32 = 1;
 
-/// The end of a file, in which its last line is.
+/// The number of trailing bytes that contain a file's last line.
 const TAIL_BYTES: u64 = 64 << 10;
 
-/// How a file is called that is not whole yet.
+/// The extension of a partially written file.
 const UNFINISHED: &str = "new";
 
-/// Keeps the logs of a pod, by the name of its folder. What it wrote them to stays: it is the caller's to remove.
+/// Archives the logs of a pod, given its directory name. The caller removes the original files.
 ///
 /// # Errors
-/// What the disk says.
+/// An I/O error.
 pub fn put_away(root: &Path, pod: &str) -> io::Result<()> {
     let folder = root.join(PODS).join(pod);
     for container in folders(&folder) {
@@ -37,10 +37,11 @@ pub fn put_away(root: &Path, pod: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Keeps the log of one attempt of a container, and what it was rotated into; `log` is the file that was written to.
+/// Archives the log of one container attempt, including its rotated files. `log` is the file that the container wrote
+/// to.
 ///
 /// # Errors
-/// What the disk says.
+/// An I/O error.
 pub fn put_attempt(root: &Path, log: &Path) -> io::Result<()> {
     let name = |path: Option<&Path>| path.and_then(|path| path.file_name()?.to_str()).map(ToOwned::to_owned);
     let folder = log.parent();
@@ -69,14 +70,14 @@ fn put_file(root: &Path, pod: &str, container: &str, path: &Path) -> io::Result<
     let unfinished = folder.join(format!("{name}.{UNFINISHED}"));
     let written = File::create(&unfinished).and_then(|to| {
         zstd::stream::copy_encode(&mut file, &to, LEVEL)?;
-        // What it was made of goes next.
+        // Sync, because the original is deleted next.
         to.sync_data()?;
         fs::rename(&unfinished, &kept)
     });
     written.inspect_err(|_| drop(fs::remove_file(&unfinished)))
 }
 
-/// The first and the last instant of a log, which is at its start again; `None` where it has no line.
+/// Returns the first and last timestamps of a log, or `None` if it has no line. Rewinds the file.
 fn span(file: &mut File) -> io::Result<Option<(i64, i64)>> {
     let length = file.metadata()?.len();
     let (mut head, mut tail) = (Vec::new(), Vec::new());
@@ -89,16 +90,16 @@ fn span(file: &mut File) -> io::Result<Option<(i64, i64)>> {
     Ok(first.map(|first| (first, last.unwrap_or(first).max(first))))
 }
 
-/// What may be kept.
+/// Retention limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Nanoseconds of Unix time: what ended before goes.
+    /// Files that ended before this time (Unix nanoseconds) are deleted.
     pub since: i64,
-    /// Bytes on disk: the oldest goes first.
+    /// Maximum bytes on disk. The oldest files are deleted first.
     pub bytes: u64,
 }
 
-/// Removes what is too old or too much, and labels of pods without any log. Returns how many bytes are free now.
+/// Deletes the files that exceed the limits, and the labels of pods without logs. Returns the number of bytes freed.
 #[must_use]
 pub fn trim(root: &Path, limits: Limits) -> u64 {
     let kept = root.join(KEPT);
@@ -107,7 +108,7 @@ pub fn trim(root: &Path, limits: Limits) -> u64 {
         for container in folders(&kept.join(&pod)) {
             for path in files(&kept.join(&pod).join(container)) {
                 let size = fs::metadata(&path).map_or(0, |known| known.len());
-                // What is no whole file is as old as can be: it was left by a crash.
+                // A partial file was left by a crash, so treat it as the oldest.
                 logs.push((Log::kept(path.clone()).map_or(i64::MIN, |log| log.span.1), size, path));
             }
         }
@@ -115,7 +116,7 @@ pub fn trim(root: &Path, limits: Limits) -> u64 {
     let mut freed = 0;
     for (size, path) in drop_surplus(logs, limits) {
         freed += size;
-        // These go with their last file.
+        // Remove the directories once they are empty.
         let _ = path.parent().map(|container| {
             fs::remove_dir(container).and_then(|()| fs::remove_dir(container.parent().unwrap_or(container)))
         });
@@ -125,7 +126,7 @@ pub fn trim(root: &Path, limits: Limits) -> u64 {
     freed
 }
 
-/// Removes files, of which the last instant and the size are known, and gives back those that are gone.
+/// Deletes the files that exceed the limits, given each file's last timestamp and size. Returns the deleted files.
 pub(crate) fn drop_surplus(mut logs: Vec<(i64, u64, PathBuf)>, limits: Limits) -> Vec<(u64, PathBuf)> {
     logs.sort_by_key(|log| std::cmp::Reverse(log.0));
     let (mut total, mut gone) = (0, Vec::new());
@@ -146,7 +147,7 @@ mod tests {
 
     fn write(root: &Path, name: &str, minute: i64) {
         let path = root.join(PODS).join(name);
-        fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
+        fs::create_dir_all(path.parent().expect("a parent directory")).expect("a directory");
         let time = jiff::Timestamp::from_nanosecond(i128::from(minute * MINUTE)).expect("a time");
         fs::write(path, format!("{time:.9} stdout F hello\n")).expect("writes");
     }
@@ -166,8 +167,8 @@ mod tests {
     }
 
     #[test]
-    fn logs_are_kept_until_they_are_too_old_or_too_much() {
-        let root = tempfile::tempdir().expect("a folder");
+    fn retains_logs_within_age_and_size() {
+        let root = tempfile::tempdir().expect("a directory");
         let root = root.path();
         for (name, minute) in [("n_p_u/c/0.log", 3), ("n_p_u/c/0.log.1", 2), ("n_q_v/c/1.log", 5), ("n_q_v/c/2.log", 6)]
         {
@@ -175,9 +176,9 @@ mod tests {
         }
         fs::write(root.join("pods/n_p_u/c/1.log"), "").expect("writes");
         labels::note(root, "u", &Default::default()).expect("writes");
-        put_away(root, "n_p_u").expect("puts away");
-        put_attempt(root, &root.join("pods/n_q_v/c/1.log")).expect("puts away");
-        put_attempt(root, &root.join("pods/n_q_v/c/1.log")).expect("as before");
+        put_away(root, "n_p_u").expect("archives");
+        put_attempt(root, &root.join("pods/n_q_v/c/1.log")).expect("archives");
+        put_attempt(root, &root.join("pods/n_q_v/c/1.log")).expect("archiving again is a no-op");
         let span = |minute: i64| format!("{}-{}.zst", minute * MINUTE, minute * MINUTE);
         let all = [
             format!("n_p_u/c/0.log.1.{}", span(2)),

@@ -1,4 +1,4 @@
-//! The labels that pods had: what finds their logs once they are gone. A file for each pod, beside its logs.
+//! Stores each pod's labels in a file, so that its logs can be selected after the pod is deleted.
 
 use std::{
     collections::BTreeMap,
@@ -6,17 +6,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The folder of these files, in that of logs.
+/// The subdirectory of the log directory that holds these files.
 pub(crate) const FOLDER: &str = "labels";
 
 fn path(root: &Path, uid: &str) -> PathBuf {
     root.join(FOLDER).join(format!("{uid}.json"))
 }
 
-/// Writes down a pod's labels. `root` is the folder of all logs.
+/// Saves a pod's labels. `root` is the log directory.
 ///
 /// # Errors
-/// What the disk says.
+/// An I/O error.
 pub fn note(root: &Path, uid: &str, labels: &BTreeMap<String, String>) -> io::Result<()> {
     let (path, text) = (path(root, uid), serde_json::to_vec(labels)?);
     if fs::read(&path).is_ok_and(|known| known == text) {
@@ -28,18 +28,18 @@ pub fn note(root: &Path, uid: &str, labels: &BTreeMap<String, String>) -> io::Re
     fs::rename(new, path)
 }
 
-/// A pod's labels; none where nobody wrote them down.
+/// Returns a pod's labels, or none if they were not saved.
 #[must_use]
 pub(crate) fn read(root: &Path, uid: &str) -> BTreeMap<String, String> {
     fs::read(path(root, uid)).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
 }
 
-/// Forgets those of pods that have no logs any more.
+/// Deletes the labels of pods that have no logs.
 pub(crate) fn clean(root: &Path, has_logs: impl Fn(&str) -> bool) {
     for entry in fs::read_dir(root.join(FOLDER)).into_iter().flatten().flatten() {
         let name = entry.file_name().into_string().unwrap_or_default();
         if !has_logs(name.split('.').next().unwrap_or_default()) {
-            // Tried again with the next look.
+            // A failure is retried on the next cleanup.
             let _ = fs::remove_file(entry.path());
         }
     }

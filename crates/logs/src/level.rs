@@ -1,12 +1,12 @@
-//! How serious a line is, as its writer says. Main function: [`of`].
+//! Detects the log level of a line.
 //!
-//! Looked for in this order: a field `level` or `severity` in JSON or `key=value`, the letter that Kubernetes' own programs begin with, a
-//! word that stands alone.
+//! It checks, in order: a `level` or `severity` field in JSON or `key=value` form, the klog prefix letter, and a
+//! standalone level word.
 
-/// Bytes of a line that are looked at: who says it, says it early.
+/// Number of bytes to scan. The level comes early in a line.
 const BYTES: usize = 512;
 
-/// Words and what they mean, the most serious first.
+/// Level words and the levels that they map to, most severe first.
 const WORDS: &[(&str, &str)] = &[
     ("fatal", "fatal"),
     ("panic", "fatal"),
@@ -31,13 +31,13 @@ const WORDS: &[(&str, &str)] = &[
     ("trc", "trace"),
 ];
 
-/// Names of fields that tell it.
+/// Field names that hold the level.
 const FIELDS: &[&str] = &["level", "lvl", "severity", "loglevel"];
 
-/// What lines are told to be that say nothing of it.
+/// The level of a line that has none.
 pub const UNKNOWN: &str = "unknown";
 
-/// The level of a line.
+/// Returns the level of a line.
 #[must_use]
 pub fn of(text: &[u8]) -> &'static str {
     let text = &text[..text.len().min(BYTES)];
@@ -45,7 +45,7 @@ pub fn of(text: &[u8]) -> &'static str {
     let mut alone: Option<&'static str> = None;
     while let Some(word) = words.next() {
         if FIELDS.iter().any(|field| word.eq_ignore_ascii_case(field.as_bytes())) {
-            // What follows is its value.
+            // The next word is the field's value.
             if let Some(level) = words.next().and_then(known) {
                 return level;
             }
@@ -69,7 +69,7 @@ fn place(level: &str) -> Option<usize> {
     WORDS.iter().position(|(_, known)| *known == level)
 }
 
-/// `E0102 15:04:05.000000`.
+/// Parses a klog prefix such as `E0102 15:04:05.000000`.
 fn klog(text: &[u8]) -> Option<&'static str> {
     let (first, rest) = text.split_first()?;
     let is_dated = rest.len() > 5 && rest[..4].iter().all(u8::is_ascii_digit) && rest[4] == b' ';
@@ -80,7 +80,7 @@ fn klog(text: &[u8]) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn levels_are_found_where_writers_put_them() {
+    fn detects_levels_in_common_formats() {
         let check = |text: &str, expect: &str| assert_eq!(super::of(text.as_bytes()), expect, "{text}");
         check(r#"{"time":"x","level":"WARN","msg":"an error came"}"#, "warn");
         check("ts=1 level=error msg=\"info\"", "error");

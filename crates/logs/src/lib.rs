@@ -1,9 +1,9 @@
-//! What containers wrote, past their end: kept, searched and asked for. Main functions: [`search`], [`keep::put_away`], [`logql::parse`].
+//! Retains and searches container logs, including those of deleted containers. See [`search`] and [`logql::parse`].
 //!
-//! A node searches its own files; whoever asks all nodes merges their answers ([`Answer::merge`]). Blocking, and no clock of its own.
-//! Files are the CRI's, see
-//! <https://github.com/kubernetes/design-proposals-archive/blob/main/node/kubelet-cri-logging.md>; those of containers that are gone lie
-//! beside them, compressed.
+//! Each node searches its own files, and the caller merges the results of all nodes with [`SearchResult::merge`]. These
+//! functions block and do not read the clock. Files are in the [CRI
+//! format](https://github.com/kubernetes/design-proposals-archive/blob/main/node/kubelet-cri-logging.md). The logs of
+//! deleted containers are archived next to them, compressed.
 
 mod answer;
 pub mod count;

@@ -1,7 +1,7 @@
-//! Loki's queries: those that choose lines, `{app="web"} |= "error"` ([`parse`]), and those that count them, whose outer parts are
-//! Prometheus' language ([`numbers`]). Spec: <https://grafana.com/docs/loki/latest/query/>.
+//! A LogQL parser for log queries such as `{app="web"} |= "error"` ([`parse`]), and for metric queries, whose outer
+//! expressions are PromQL ([`parse_metric_query`]). See <https://grafana.com/docs/loki/latest/query/>.
 //!
-//! Leaves out what makes others of lines (parsers, formats) and numbers in them (`unwrap`); each is refused by name.
+//! Parser stages, formatting stages and `unwrap` are not supported, and the error names the stage.
 
 mod numbers;
 
@@ -12,26 +12,26 @@ use crate::{Filter, Matcher, Operator};
 
 pub use numbers::{Counted, is_of_numbers, name, numbers};
 
-/// Longest query.
+/// Maximum query length.
 const QUERY_BYTES_MAX: usize = 16 << 10;
 
-/// Labels that only parsers make, which `drop` may name.
+/// Prefix of the labels that only parser stages produce. `drop` may name them.
 const ERRORS: &str = "__error";
 
-/// Why a query is none that is served.
+/// An invalid or unsupported query.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("parse error at col {column}: {why}")]
 pub struct ParseError {
-    /// Where, from 1.
+    /// The column, starting at 1.
     pub column: usize,
-    /// Why.
+    /// The reason.
     pub why: String,
 }
 
-/// Reads a query: conditions on labels, and on lines.
+/// Parses a log query into label matchers and line filters.
 ///
 /// # Errors
-/// Where it is none, or asks for more than lines.
+/// Fails if the query is invalid or uses an unsupported stage.
 pub fn parse(query: &str) -> Result<(Vec<Matcher>, Vec<Filter>), ParseError> {
     let mut rest = Rest::new(query)?;
     let lines = rest.lines()?;
@@ -52,7 +52,7 @@ impl<'a> Rest<'a> {
         Ok(rest)
     }
 
-    /// A selector and the stages after it that are served.
+    /// Parses a stream selector and the supported stages after it.
     fn lines(&mut self) -> Result<(Vec<Matcher>, Vec<Filter>), ParseError> {
         self.skip_blanks();
         if !self.take("{") {
@@ -84,12 +84,13 @@ impl<'a> Rest<'a> {
             }
             self.bound(filters.len().max(matchers.len()))?;
         }
-        // Grafana adds one to each query that has no text yet.
+        // Grafana adds an empty filter to every query that has none yet.
         filters.retain(|filter| !(filter.pattern.is_empty() && filter.operator == Operator::Is));
         Ok((matchers, filters))
     }
 
-    /// What follows a filter's operator: `"a"`, or `"a" or "b"`, of which a line has one or, where the operator denies, none.
+    /// Parses a line filter's operand: `"a"`, or alternatives such as `"a" or "b"`. A line must contain one of them, or
+    /// none for a negated operator.
     fn filter(&mut self, operator: Operator) -> Result<Filter, ParseError> {
         let mut patterns = vec![self.text()?];
         while self.take("or") {
@@ -99,7 +100,7 @@ impl<'a> Rest<'a> {
         Ok(any_of(operator, patterns))
     }
 
-    /// `app="web"`.
+    /// Parses a label matcher such as `app="web"`.
     fn matcher(&mut self) -> Result<Matcher, ParseError> {
         let label = self.word();
         if label.is_empty() {
@@ -111,7 +112,7 @@ impl<'a> Rest<'a> {
         Ok(Matcher { label: label.to_owned(), operator, value: self.text()? })
     }
 
-    /// A stage that says no more than a selector does: another condition on a label, or to drop what only parsers make.
+    /// Parses a stage that the selector can express: a label filter, or a `drop` of parser labels.
     fn stage(&mut self, matchers: &mut Vec<Matcher>) -> Result<bool, ParseError> {
         let before = self.at;
         if !self.take("|") {
@@ -124,7 +125,7 @@ impl<'a> Rest<'a> {
                 }
             }
         } else if let Ok(matcher) = self.matcher() {
-            // One that is no label but made by a parser cannot be there: then nothing matches, as with Loki.
+            // A label that only a parser could produce is absent, so nothing matches, as in Loki.
             matchers.push(matcher);
             return Ok(true);
         }
@@ -132,7 +133,7 @@ impl<'a> Rest<'a> {
         Ok(false)
     }
 
-    /// A duration up to this sign, which is taken, too.
+    /// Parses a duration and the `end` delimiter after it.
     fn duration(&mut self, end: &str) -> Result<SignedDuration, ParseError> {
         self.skip_blanks();
         let left = self.left();
@@ -151,7 +152,7 @@ impl<'a> Rest<'a> {
         &self.query[self.at..]
     }
 
-    /// Comments are blanks, too.
+    /// Skips whitespace and comments.
     fn skip_blanks(&mut self) {
         let mut left = self.left().trim_start();
         while left.starts_with('#') {
@@ -184,7 +185,7 @@ impl<'a> Rest<'a> {
         &left[..end]
     }
 
-    /// Text in quotes, with Go's escapes, or in backticks, without any.
+    /// Parses a quoted string with Go's escapes, or a raw string in backticks.
     fn text(&mut self) -> Result<String, ParseError> {
         if self.take("`") {
             let left = self.left();
@@ -238,7 +239,7 @@ impl<'a> Rest<'a> {
     }
 }
 
-/// One filter for all patterns: several make an expression.
+/// Combines alternatives into one filter, using a regex if there are several.
 fn any_of(operator: Operator, patterns: Vec<String>) -> Filter {
     let patterns = match <[String; 1]>::try_from(patterns) {
         Ok([pattern]) => return Filter { operator, pattern },
@@ -268,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn selectors_and_filters_are_read() {
+    fn parses_selectors_and_filters() {
         check(r#"{app="web"}"#, "appIsweb");
         check(r#" { app = "web" , pod=~`w.+\d`, a!="b",c!~"d", } "#, r"appIsweb podMatchesw.+\d aIsNotb cMatchesNotd");
         check(r#"{a="b"} |= "x y" != `z` |~ "a\\d\"" !~ "q""#, r#"aIsb Isx y IsNotz Matchesa\d" MatchesNotq"#);
@@ -279,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_served_is_named() {
+    fn errors_name_what_is_unsupported() {
         check(r#"{a="b"}[5m]"#, "parse error at col 8: a filter such as |= \"text\" is expected");
         check(
             r#"{a="b"} | json"#,

@@ -1,4 +1,4 @@
-//! What is asked of logs. Main type: [`Question`]. It goes between members as JSON: fields may be added.
+//! Log queries. They are sent between members as JSON, and fields may be added.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,12 +6,12 @@ use api::matcher::{Matcher, MatcherError, Operator};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// A condition on a line.
+/// A line filter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Filter {
-    /// How it relates to the pattern: it has the text, or matches the expression somewhere.
+    /// How a line is compared with the pattern: by substring or by unanchored regex, possibly negated.
     pub operator: Operator,
-    /// Text or an expression.
+    /// The substring or regex.
     pub pattern: String,
 }
 
@@ -24,29 +24,29 @@ pub struct Creation {
     pub revision: u64,
 }
 
-/// What is wanted.
+/// A log query.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Question {
-    /// Only of pods in these namespaces; `None`: in all.
+    /// Restricts the query to these namespaces. `None` means all.
     pub namespaces: Option<BTreeSet<String>>,
-    /// A label selector, as kubectl takes it.
+    /// A Kubernetes label selector.
     pub selector: String,
-    /// Conditions on labels.
+    /// Label matchers.
     pub matchers: Vec<Matcher>,
-    /// Conditions on lines.
+    /// Line filters.
     pub filters: Vec<Filter>,
-    /// Written then or later.
+    /// The start of the time range, inclusive.
     pub since: Option<Timestamp>,
-    /// Written before.
+    /// The end of the time range, exclusive.
     pub until: Option<Timestamp>,
-    /// So many lines; of the oldest, also those that were written in the same instant as the last.
+    /// Maximum number of lines. When returning the oldest, lines with the same timestamp as the last are also included.
     pub limit: usize,
-    /// The newest lines, not the oldest.
+    /// Return the newest lines instead of the oldest.
     pub newest: bool,
-    /// Lines as they are written, from `since` on, without end. `until`, `limit` and `newest` do not count.
+    /// Stream new lines from `since` on. `until`, `limit` and `newest` are ignored.
     pub follow: bool,
-    /// Only which containers there are.
+    /// Return only the sources.
     pub only_sources: bool,
     /// When namespaces were created. Older records belong to a deleted namespace of the same name and are left out.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -54,7 +54,7 @@ pub struct Question {
 }
 
 impl Question {
-    /// Its time, in nanoseconds of Unix time: from the first up to the second.
+    /// Returns the half-open time range in Unix nanoseconds.
     pub(crate) fn span(&self) -> (i64, i64) {
         let nanos = |time: Option<Timestamp>, or: i64| {
             time.map_or(or, |time| i64::try_from(time.as_nanosecond()).unwrap_or(or))
@@ -63,16 +63,16 @@ impl Question {
     }
 }
 
-/// Why a question cannot be answered.
+/// The reason that a query cannot be run.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuestionError {
-    /// The selector is none.
+    /// The label selector is invalid.
     #[error("selector {0:?}: {1}")]
     Selector(String, String),
-    /// It would take too much.
-    #[error("there would be too many numbers: ask for less time, a larger step or fewer containers")]
+    /// The result would be too large.
+    #[error("the result would have too many values; use a shorter time range, a larger step or fewer containers")]
     TooMuch,
-    /// A condition is none.
+    /// A matcher or filter is invalid.
     #[error(transparent)]
     Matcher(#[from] MatcherError),
 }

@@ -1,7 +1,7 @@
-//! Finds lines in this node's files. Main function: [`search`].
+//! Searches this node's log files.
 //!
-//! It keeps no more lines than are asked for, and passes over files whose time is past them: the newest hundred lines of a busy container
-//! cost one file, whatever else is there.
+//! It keeps only the requested number of lines and skips files outside their time range, so the newest hundred lines of
+//! a busy container cost one file read.
 
 use std::{cmp::Reverse, fs, path::Path};
 
@@ -15,22 +15,22 @@ use crate::{
     files::{Log, sources},
 };
 
-/// Lines of one answer.
+/// Maximum number of lines in a result.
 pub const LINES_MAX: usize = 10_000;
 
-/// Bytes of text of one answer.
+/// Maximum bytes of text in a result.
 const TEXT_BYTES_MAX: usize = 8 << 20;
 
-/// Lines that are gathered beyond those wanted, before the surplus goes.
+/// Number of lines to collect beyond the limit before truncating.
 const SURPLUS: usize = 4_096;
 
 /// Bytes of a log that are scanned between two checks of the deadline.
 const DEADLINE_CHECK_BYTES: usize = 4 << 10;
 
-/// Searches the logs in `root`. `is_late` is polled during the search, which stops with a partial result once it is true.
+/// Searches the logs in `root`. Polls `is_late`, and returns a partial result once it is true.
 ///
 /// # Errors
-/// What is wrong with the question. A file that cannot be read is left out: it may have gone meanwhile.
+/// Fails if the query is invalid. An unreadable file is skipped, because it may have just been deleted.
 pub fn search(
     root: &Path,
     node: &str,
@@ -76,7 +76,7 @@ pub fn search(
     Ok(catch.answer(sources, late))
 }
 
-/// Times as entries have them: from the first up to the second.
+/// A half-open time range, formatted like the timestamps of entries.
 #[derive(Clone)]
 pub(crate) struct Span {
     since: String,
@@ -87,7 +87,7 @@ impl Span {
     pub(crate) fn of(question: &Question) -> Self {
         Self {
             since: question.since.map(time_text).unwrap_or_default(),
-            // After every digit.
+            // `~` sorts after every digit.
             until: question.until.map_or_else(|| "~".to_owned(), time_text),
         }
     }
@@ -99,8 +99,8 @@ impl Span {
     }
 }
 
-/// Gives the lines of a log that are meant to `take`: their time, whether they are errors', and their text.
-/// Returns false if `is_late` stopped it before the end.
+/// Calls `take` for each matching line with its time, whether it is from stderr, and its text. Returns `false` if
+/// `is_late` stopped it early.
 pub(crate) fn each_line(
     bytes: &[u8],
     span: &Span,
@@ -110,7 +110,7 @@ pub(crate) fn each_line(
 ) -> bool {
     let bytes = &bytes[start(bytes, span.since.as_bytes())..];
     let streams = [false, true].map(|is_error| sieve.takes_stream(is_error));
-    // A line that came in parts need not have the text in any of them.
+    // The substring may span the parts of a split line.
     let needle = sieve.needle().filter(|_| !has_parts(bytes));
     let (mut assembler, mut at, mut checked) = (Assembler::default(), 0, 0);
     let mut take = |time: &[u8], is_error: bool, text: &[u8]| {
@@ -138,7 +138,7 @@ pub(crate) fn each_line(
     true
 }
 
-/// What was found so far.
+/// Collects the lines within the limits.
 pub(crate) struct Catch {
     span: Span,
     limit: usize,
@@ -146,7 +146,7 @@ pub(crate) struct Catch {
     lines: Vec<Line>,
     bytes: usize,
     more: bool,
-    /// Once there are enough: what is past this is not wanted.
+    /// Once the limit is reached, lines beyond this timestamp are skipped.
     bound: Option<String>,
 }
 
@@ -163,14 +163,14 @@ impl Catch {
         }
     }
 
-    /// Whether all lines of a file are past what is wanted.
+    /// Returns whether all lines of a file are beyond the current bound.
     pub(crate) fn is_past(&self, log: &Log) -> bool {
         let edge = if self.newest { log.span.1 } else { log.span.0 };
         let edge = Timestamp::from_nanosecond(i128::from(edge)).map(time_text).unwrap_or_default();
         self.bound.as_deref().is_some_and(|bound| is_past(self.newest, &edge, bound))
     }
 
-    /// Whether a line of this time is wanted.
+    /// Returns whether a timestamp is in the query's range.
     pub(crate) fn is_within(&self, time: &str) -> bool {
         time >= self.span.since.as_str() && time < self.span.until.as_str()
     }
@@ -217,7 +217,7 @@ fn is_past(newest: bool, time: &str, bound: &str) -> bool {
     if newest { time < bound } else { time > bound }
 }
 
-/// Where the lines begin that are not before `since`: times rise in a file.
+/// Returns the offset of the first line not before `since`. Timestamps in a file are ascending.
 fn start(bytes: &[u8], since: &[u8]) -> usize {
     let line_start = |at: usize| memrchr(b'\n', &bytes[..at]).map_or(0, |before| before + 1);
     let (mut low, mut high) = (0, bytes.len());
@@ -242,23 +242,23 @@ mod tests {
         format!("2026-01-01T00:00:{at:02}Z").parse().expect("a time")
     }
 
-    /// A log of one line a second: `<name><second>`.
+    /// Writes a log with one line per second: `<name><second>`.
     fn write(root: &Path, pod: &str, container: &str, seconds: std::ops::Range<u8>) {
         let folder = root.join("pods").join(pod).join(container);
-        fs::create_dir_all(&folder).expect("a folder");
+        fs::create_dir_all(&folder).expect("a directory");
         let line = |at: u8| format!("{} stdout F {container}{at}\n", time_text(second(at)));
         fs::write(folder.join("0.log"), seconds.map(line).collect::<String>()).expect("writes");
     }
 
     fn world() -> tempfile::TempDir {
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         write(root.path(), "n_web-1_u1", "a", 1..5);
         write(root.path(), "n_web-2_u2", "b", 3..7);
         write(root.path(), "other_db_u3", "c", 1..9);
         for (uid, app) in [("u1", "web"), ("u2", "web"), ("u3", "db")] {
             labels::note(root.path(), uid, &[("app".to_owned(), app.to_owned())].into()).expect("writes");
         }
-        keep::put_away(root.path(), "n_web-1_u1").expect("puts away");
+        keep::put_away(root.path(), "n_web-1_u1").expect("archives");
         fs::remove_dir_all(root.path().join("pods/n_web-1_u1")).expect("removes");
         root
     }
@@ -266,7 +266,7 @@ mod tests {
     fn check(question: Question, expect: &str) {
         let root = world();
         let question = Question { selector: "app=web".into(), ..question };
-        let answer = search(root.path(), "node", &question, || false).expect("an answer");
+        let answer = search(root.path(), "node", &question, || false).expect("a result");
         let text: Vec<&str> = answer.lines.iter().map(|line| line.text.as_str()).collect();
         assert_eq!(text.join(" "), expect, "{question:?}");
         let who = |line: &Line| &answer.sources[line.source].container;
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_of_all_containers_are_found_also_of_those_that_are_gone() {
+    fn finds_lines_of_running_and_deleted_containers() {
         let filter = |operator, pattern: &str| vec![Filter { operator, pattern: pattern.into() }];
         let all = Question { limit: 100, ..Question::default() };
         check(all.clone(), "a1 a2 a3 b3 a4 b4 b5 b6");
@@ -288,27 +288,27 @@ mod tests {
     }
 
     #[test]
-    fn a_search_ends_when_its_time_is_over() {
+    fn search_stops_at_deadline() {
         let question = Question { limit: 9, ..Question::default() };
-        let answer = search(world().path(), "node", &question, || true).expect("an answer");
+        let answer = search(world().path(), "node", &question, || true).expect("a result");
         assert!(answer.late && answer.lines.is_empty());
         let question = Question { only_sources: true, since: Some(second(0)), until: Some(second(2)), ..question };
-        let answer = search(world().path(), "node", &question, || true).expect("an answer");
+        let answer = search(world().path(), "node", &question, || true).expect("a result");
         let names: Vec<&str> = answer.sources.iter().map(|source| source.container.as_str()).collect();
         assert_eq!(names, ["a", "c"]);
     }
 
     #[test]
-    fn text_that_came_in_parts_is_found() {
-        let root = tempfile::tempdir().expect("a folder");
+    fn finds_text_across_partial_entries() {
+        let root = tempfile::tempdir().expect("a directory");
         let folder = root.path().join("pods/n_p_u/c");
-        fs::create_dir_all(&folder).expect("a folder");
+        fs::create_dir_all(&folder).expect("a directory");
         let time = time_text(second(1));
         fs::write(folder.join("0.log"), format!("{time} stdout P hel\n{time} stdout F lo\n{time} stderr F hello\n"))
             .expect("writes");
         let filters = vec![Filter { operator: Operator::Is, pattern: "hello".into() }];
         let question = Question { filters, limit: 9, ..Question::default() };
-        let answer = search(root.path(), "node", &question, || false).expect("an answer");
+        let answer = search(root.path(), "node", &question, || false).expect("a result");
         assert_eq!(answer.lines.iter().map(|line| line.is_error).collect::<Vec<_>>(), [false, true]);
     }
 
@@ -319,7 +319,7 @@ mod tests {
         check(question.clone(), "b5 b6");
         let root = world();
         let sources = Question { only_sources: true, ..question.clone() };
-        let sources = search(root.path(), "node", &sources, || false).expect("an answer").sources;
+        let sources = search(root.path(), "node", &sources, || false).expect("a result").sources;
         assert_eq!(sources.iter().map(|source| source.pod.as_str()).collect::<Vec<_>>(), ["web-2"]);
         let start = i64::try_from(second(30).as_nanosecond()).expect("fits");
         let how =
@@ -335,7 +335,7 @@ mod tests {
         fs::create_dir_all(&folder).expect("a directory");
         fs::write(folder.join("0.log"), format!("{} stdout F x\n", time_text(second(1))).repeat(5000)).expect("writes");
         let (question, polls) = (Question { limit: LINES_MAX, ..Question::default() }, std::cell::Cell::new(0));
-        let answer = search(root.path(), "node", &question, || polls.replace(polls.get() + 1) > 0).expect("an answer");
+        let answer = search(root.path(), "node", &question, || polls.replace(polls.get() + 1) > 0).expect("a result");
         assert!(answer.late && (1..200).contains(&answer.lines.len()), "{} lines", answer.lines.len());
     }
 }

@@ -1,4 +1,4 @@
-//! What a question means: which containers, and which of their lines. Main type: [`Sieve`].
+//! Matches containers and log lines against a query.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,16 +14,16 @@ use regex::bytes;
 
 use crate::{Creation, Filter, Question, QuestionError, Source, level};
 
-/// The label that lines have, not containers.
+/// The label for stdout or stderr, which applies to lines rather than containers.
 const STREAM: &str = "stream";
 
-/// That of how serious they are.
+/// The label for a line's log level.
 const LEVEL: &str = "detected_level";
 
 /// Regex budget of a query that follows logs. It is smaller than that of a search, because it is held for much longer.
 const FOLLOW_REGEXES_BYTES_MAX: usize = 2 << 20;
 
-/// A question, made ready.
+/// A compiled query.
 #[derive(Debug)]
 pub struct Sieve {
     namespaces: Option<BTreeSet<String>>,
@@ -31,7 +31,7 @@ pub struct Sieve {
     selector: Labels,
     matchers: Matchers,
     of_streams: Matchers,
-    /// `None` where it does not matter.
+    /// `None` if the query does not filter by level.
     of_levels: Option<Matchers>,
     filters: Vec<Test>,
 }
@@ -43,10 +43,10 @@ enum Test {
 }
 
 impl Sieve {
-    /// Checks and compiles it.
+    /// Validates and compiles a query.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Fails if the query is invalid.
     pub fn new(question: &Question) -> Result<Self, QuestionError> {
         if question.filters.len() > MATCHERS_MAX {
             return Err(MatcherError::TooMuch(format!("{MATCHERS_MAX} filters")).into());
@@ -74,18 +74,18 @@ impl Sieve {
         self.created.get(namespace).copied()
     }
 
-    /// Whether [`Sieve::takes_text`] runs a regex, and so can take long.
+    /// Returns whether [`LogMatcher::matches_text`] runs a regex, and so can be slow.
     #[must_use]
     pub fn has_regex_filters(&self) -> bool {
         self.filters.iter().any(|filter| matches!(filter, Test::Expression(..)))
     }
 
-    /// Whether pods of a namespace may be meant at all.
+    /// Returns whether the query includes a namespace.
     pub(crate) fn takes_namespace(&self, namespace: &str) -> bool {
         self.namespaces.as_ref().is_none_or(|all| all.contains(namespace))
     }
 
-    /// Whether a container is meant.
+    /// Returns whether a container matches.
     #[must_use]
     pub fn takes(&self, source: &Source) -> bool {
         let labels: Vec<(&String, &String)> = source.labels.iter().collect();
@@ -94,14 +94,14 @@ impl Sieve {
             && self.matchers.hold(|name| source.label(name))
     }
 
-    /// Whether lines of its output, or of its errors, are.
+    /// Returns whether stdout (or stderr, if `is_error` is set) matches.
     #[must_use]
     pub fn takes_stream(&self, is_error: bool) -> bool {
         let name = if is_error { "stderr" } else { "stdout" };
         self.of_streams.hold(|_| Some(name))
     }
 
-    /// Whether a line is.
+    /// Returns whether a line's text matches.
     #[must_use]
     pub fn takes_text(&self, text: &[u8]) -> bool {
         let passes = self.filters.iter().all(|filter| match filter {
@@ -111,7 +111,7 @@ impl Sieve {
         passes && self.of_levels.as_ref().is_none_or(|levels| levels.hold(|_| Some(level::of(text))))
     }
 
-    /// Text that every line has which is meant: the longest of such.
+    /// Returns the longest substring that every matching line must contain.
     pub(crate) fn needle(&self) -> Option<&memmem::Finder<'static>> {
         let texts = self.filters.iter().filter_map(|filter| match filter {
             Test::Text(true, finder) if !finder.needle().is_empty() => Some(finder.as_ref()),
@@ -158,10 +158,10 @@ mod tests {
     }
 
     #[test]
-    fn containers_are_chosen_by_labels() {
+    fn selects_containers_by_labels() {
         let check = |selector: &str, matchers: &[Matcher], expect: bool| {
             let question = Question { selector: selector.into(), matchers: matchers.to_vec(), ..Question::default() };
-            assert_eq!(Sieve::new(&question).expect("a question").takes(&source()), expect, "{question:?}");
+            assert_eq!(Sieve::new(&question).expect("a valid query").takes(&source()), expect, "{question:?}");
         };
         check("", &[], true);
         check("app=web,app.kubernetes.io/part-of in (shop, bank)", &[], true);
@@ -176,10 +176,10 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_chosen_by_text_and_stream() {
+    fn selects_lines_by_text_and_stream() {
         let check = |operator, pattern: &str, expect: bool| {
             let filters = vec![Filter { operator, pattern: pattern.into() }];
-            let sieve = Sieve::new(&Question { filters, ..Question::default() }).expect("a question");
+            let sieve = Sieve::new(&Question { filters, ..Question::default() }).expect("a valid query");
             assert_eq!(sieve.takes_text(b"GET /cart 500"), expect, "{operator:?} {pattern}");
         };
         check(Operator::Is, "/cart", true);
@@ -187,12 +187,12 @@ mod tests {
         check(Operator::Matches, "5..$", true);
         check(Operator::MatchesNot, "(?i)get", false);
         let matchers = vec![matcher("stream", Operator::IsNot, "stdout")];
-        let sieve = Sieve::new(&Question { matchers, ..Question::default() }).expect("a question");
+        let sieve = Sieve::new(&Question { matchers, ..Question::default() }).expect("a valid query");
         assert_eq!([false, true].map(|is_error| sieve.takes_stream(is_error)), [false, true]);
     }
 
     #[test]
-    fn what_is_no_question_is_told() {
+    fn reports_invalid_queries() {
         let check = |question: Question, expect: &str| {
             let told = Sieve::new(&question).expect_err("refused").to_string();
             assert!(told.contains(expect), "{told}");

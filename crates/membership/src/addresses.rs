@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Member, Role};
 
-/// Most addresses of one endpoint: one per family, and some to spare.
+/// Maximum addresses per endpoint: one per IP family, with some to spare.
 pub const ADDRESSES_MAX: usize = 8;
 
 /// Where a member's three endpoints can be reached. Sent between members as JSON, which may gain fields.
@@ -26,7 +26,7 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    /// The addresses in a member's record.
+    /// Returns the addresses in a member's record.
     pub fn of(member: &Member) -> Self {
         Self {
             control: member.addresses.clone(),
@@ -35,12 +35,12 @@ impl Addresses {
         }
     }
 
-    /// The member's record with these addresses.
+    /// Returns the member's record with these addresses.
     pub fn apply_to(self, member: &Member) -> Member {
         Member { addresses: self.control, api_addresses: self.api, pod_addresses: self.pods, ..member.clone() }
     }
 
-    /// These addresses without the IPs that `wanted` no longer has.
+    /// Returns these addresses without the IPs that `requested` no longer has.
     ///
     /// A member whose new address is still recorded for another one releases its old address this way. Two members that
     /// swapped addresses would otherwise wait for each other forever.
@@ -77,7 +77,7 @@ pub enum AddressError {
     Taken(IpAddr, String),
 }
 
-/// Which addresses a member of this cluster can have at all.
+/// Decides which addresses are valid for any member of this cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct AddressPolicy<'a> {
     /// The pod and Service ranges.
@@ -109,13 +109,13 @@ impl AddressPolicy<'_> {
     }
 }
 
-/// Checks that `member` may replace its recorded addresses by `wanted`. `others` are all other members.
+/// Checks that `member` may replace its recorded addresses with `requested`. `others` are all other members.
 ///
 /// An IP that the endpoint already has is not checked again. A voter may take an address that is still recorded for
 /// another member, because it holds the cluster's keys anyway and quorum may depend on it.
 ///
 /// # Errors
-/// The first address that is rejected.
+/// Returns the first address that is rejected.
 pub fn validate(
     member: &Member,
     wanted: &Addresses,
@@ -147,7 +147,7 @@ pub fn validate(
     Ok(())
 }
 
-/// The control addresses at which the member must prove its key before they are recorded.
+/// Returns the control addresses at which the member must prove its key before they are recorded.
 pub fn needing_proof(member: &Member, wanted: &Addresses) -> Vec<SocketAddr> {
     let is_new = |address: &SocketAddr| member.role != Role::Voter && !has_ip(&member.addresses, address.ip());
     wanted.control.iter().copied().filter(is_new).collect()

@@ -1,5 +1,5 @@
-//! Transactions that found a cluster, admit a node and remove one. All conditions are guards of the command, so
-//! two voters that decide at once cannot both win.
+//! The transactions that bootstrap a cluster, admit a node and remove one. All conditions are preconditions of the
+//! command, so two voters that decide concurrently cannot both succeed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -13,93 +13,93 @@ use crate::member::{Cluster, Member, VoterPreference, cluster, member, members, 
 use crate::token::{TokenRecord, tokens};
 use crate::{former, keys, ranges};
 
-/// Who wants to join, as it presented itself; `key` was proven by the handshake.
+/// A node that wants to join. `key` was proven by the handshake; the rest is as the node presented it.
 #[derive(Clone, Debug)]
 pub struct Candidate {
-    /// Its random id.
+    /// The node's random ID.
     pub id: NodeId,
-    /// The key its connection was made with.
+    /// The key of its connection.
     pub key: KeyFingerprint,
-    /// The name it asks for.
+    /// The requested name.
     pub name: String,
     /// Control endpoints.
     pub addresses: Vec<SocketAddr>,
     /// API endpoints.
     pub api_addresses: Vec<SocketAddr>,
-    /// Whether it may vote.
+    /// Whether it may become a voter.
     pub voter: VoterPreference,
     /// Its failure zone.
     pub zone: String,
     /// Labels for its Node object.
     pub labels: BTreeMap<String, String>,
-    /// Retire the member that now has this name.
+    /// Whether to replace the member that has this name.
     pub replace: bool,
-    /// Public part of its token.
+    /// The public part of its join token.
     pub token_id: String,
-    /// What is stored of its token's secret.
+    /// The hash of its join token's secret.
     pub token_hash: String,
 }
 
-/// What to do with a [`Candidate`].
+/// The decision about a [`Candidate`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// It is a member already; nothing changes.
+    /// It is already a member, and nothing changes.
     Already(Member),
-    /// Propose this; where it is refused, decide again on a newer view.
+    /// Propose the command. If it is rejected, decide again on a newer view.
     Admit {
-        /// What it becomes.
+        /// The new member record.
         member: Box<Member>,
-        /// Makes it so.
+        /// The command that admits the node.
         command: Command,
-        /// Whose place it takes.
+        /// The member that it replaces.
         retired: Option<NodeId>,
     },
 }
 
-/// Why a candidate is turned away. The words for the person who asked are the wire's.
+/// The reason why a candidate is rejected. The join protocol has its own messages for the user.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// No such token.
+    /// The token does not exist.
     #[error("unknown token")]
     UnknownToken,
-    /// The token's secret is another one.
+    /// The token's secret is wrong.
     #[error("wrong secret")]
     WrongSecret,
-    /// Past its time.
+    /// The token has expired.
     #[error("expired token")]
     Expired,
-    /// A `once` token that admitted somebody.
+    /// A single-use token was already used.
     #[error("token used by {0}")]
     Used(String),
     /// Another member has the name.
     #[error("the name {name} is taken by node {holder}")]
     NameTaken {
-        /// The name.
+        /// The requested name.
         name: String,
-        /// Its holder.
+        /// The member that has it.
         holder: NodeId,
     },
-    /// A worker would take the place of a member that may vote.
-    #[error("the token makes workers, and {0} may vote: take a token of `mesh token create` without --worker")]
+    /// A worker would replace a member that may vote.
+    #[error("the token is for workers only, and {0} may vote: use a token from `mesh token create` without --worker")]
     WorkerOnly(String),
     /// A worker would get an address that is not its own.
     #[error(transparent)]
     Address(AddressError),
-    /// The id or key belonged to a removed member.
+    /// The ID or key belonged to a removed member.
     #[error("node {0} was removed")]
     Removed(NodeId),
-    /// All pod ranges are given out.
+    /// All pod ranges are allocated.
     #[error("no pod range is left in {0}: add one with `mesh pod-range add` on a voter")]
     NoPodRange(String),
-    /// This voter has not yet seen the cluster's founding.
-    #[error("the cluster is not founded yet")]
+    /// This voter has not applied the cluster's bootstrap yet.
+    #[error("the cluster has not been created yet")]
     NotReady,
 }
 
-/// Decides on a candidate. `now` is Unix seconds.
+/// Decides whether to admit a candidate. `now` is in Unix seconds.
 ///
 /// # Errors
-/// [`Refused`] says why, for the person who asked.
+/// Returns the reason for the rejection.
 pub fn admit(view: &View, candidate: &Candidate, now: i64, request: RequestId) -> Result<Admission, Refused> {
     let cluster = cluster(view).ok_or(Refused::NotReady)?;
     if let Some(known) = member(view, candidate.id).filter(|known| known.key == candidate.key) {
@@ -137,7 +137,7 @@ pub fn admit(view: &View, candidate: &Candidate, now: i64, request: RequestId) -
     Ok(Admission::Admit { member: Box::new(member), command, retired: retired.map(|old| old.id) })
 }
 
-/// The transaction that founds a cluster with its first member. `secrets` are sealed already.
+/// Builds the transaction that bootstraps a cluster with its first member. `secrets` must already be encrypted.
 pub fn found(cluster: &Cluster, first: &Member, secrets: &[(&str, Vec<u8>)], request: RequestId) -> Command {
     let mut ops = vec![put(keys::CLUSTER.into(), cluster)];
     ops.extend(entry(first));
@@ -151,12 +151,12 @@ pub fn found(cluster: &Cluster, first: &Member, secrets: &[(&str, Vec<u8>)], req
     Command { request, guards: vec![Guard::Absent(keys::CLUSTER.into())], ops }
 }
 
-/// The transaction that removes a member. Its id and key are refused for ever: see [`former`].
+/// Builds the transaction that removes a member. Its ID and key are permanently rejected; see [`former`].
 pub fn remove(member: &Member, request: RequestId) -> Command {
     Command { request, guards: vec![Guard::Present(keys::member(member.id))], ops: removal(member) }
 }
 
-/// The first pod range of a cluster's ranges, for its first member.
+/// Returns the pod ranges of a cluster's first member.
 pub fn first_pod_ranges(cluster: &Cluster) -> Vec<IpNet> {
     ranges::free(&ranges::founding(cluster), &BTreeSet::new()).unwrap_or_default()
 }
@@ -221,7 +221,7 @@ fn new_member(view: &View, members: &[Member], candidate: &Candidate) -> Result<
     })
 }
 
-/// A member's record and its claims.
+/// Returns the operations that store a member's record and its claims.
 pub(crate) fn entry(member: &Member) -> Vec<Op> {
     let id: std::sync::Arc<str> = member.id.to_string().into();
     let claim = |name, owner: &std::sync::Arc<str>| Op::Claim { name, owner: owner.clone() };

@@ -1,8 +1,10 @@
-//! Whether all voters hold the same: now and then the leader begins a round, each voter writes the hash of the records as they were at
-//! the round's revision, and whoever reads the hashes can compare them. Equal entries give equal states, so a difference is a disk or
-//! memory that lied, or a bug. Main functions: [`due`], [`compare`].
+//! The consistency check, which verifies that all voters hold the same state.
 //!
-//! Claims, counters and flags are left out: of them there is no history.
+//! The leader periodically starts a round. Each voter writes the hash of the records as of that round's revision, and
+//! any reader can compare the hashes. The same entries produce the same state, so a difference means faulty disk or
+//! memory, or a bug.
+//!
+//! Claims, counters and flags are not covered, because they have no history.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,44 +15,44 @@ use crate::id::NodeId;
 use crate::keys;
 use crate::member::{decode, put};
 
-/// What one voter found.
+/// One voter's result in a round.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Found {
     /// The round's revision.
     revision: Revision,
-    /// Hash of the records.
+    /// The hash of the records.
     hash: String,
 }
 
-/// What came of the newest round that more than one voter has answered.
+/// The result of the latest round in which more than one voter reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Comparison {
     /// The revision that was compared.
     pub revision: Revision,
-    /// Who holds what most hold.
+    /// The voters with the most common hash.
     pub same: Vec<NodeId>,
-    /// Who holds something else.
+    /// The voters with a different hash.
     pub others: Vec<NodeId>,
 }
 
-/// Begins a round; `number` must differ from the last one's.
+/// Returns the operation that starts a round. `number` must differ from the previous round's.
 pub fn begin(number: u64) -> Op {
     put(keys::AUDIT.into(), &number)
 }
 
-/// The revision whose hash this voter has yet to write.
+/// Returns the revision whose hash this voter has not written yet.
 pub fn due(view: &View, voter: NodeId) -> Option<Revision> {
     let round = view.get(keys::AUDIT)?.modified;
     let found: Option<Found> = view.get(&keys::audit(voter)).and_then(|record| decode(record));
     found.is_none_or(|found| found.revision < round).then_some(round)
 }
 
-/// What a voter writes.
+/// Returns the operation that records a voter's hash.
 pub fn answer(voter: NodeId, revision: Revision, hash: String) -> Op {
     put(keys::audit(voter), &Found { revision, hash })
 }
 
-/// Gives everything that is compared to a hash function, in order.
+/// Passes all compared data to a hash function, in order.
 pub fn feed(view: &View, mut hash: impl FnMut(&[u8])) {
     let mut take = |bytes: &[u8]| {
         hash(&(bytes.len() as u64).to_le_bytes());
@@ -68,7 +70,7 @@ pub fn feed(view: &View, mut hash: impl FnMut(&[u8])) {
     }
 }
 
-/// Compares what these voters found in the newest round that at least two have answered.
+/// Compares the voters' hashes in the latest round in which at least two reported.
 pub fn compare(view: &View, voters: &BTreeSet<NodeId>) -> Option<Comparison> {
     let mut rounds: BTreeMap<Revision, BTreeMap<String, Vec<NodeId>>> = BTreeMap::new();
     for voter in voters {
@@ -97,7 +99,7 @@ mod tests {
         );
     }
 
-    /// What voters 1 to 3 find in each round (0: nothing), and who differs from most in the end.
+    /// Runs rounds with the given hashes of voters 1 to 3 (0 means none), and checks which voters differ.
     fn check(rounds: &[[u64; 3]], expect: Option<&[u64]>) {
         let mut state = State::default();
         for (number, found) in (1..).zip(rounds) {
@@ -115,21 +117,21 @@ mod tests {
     }
 
     #[test]
-    fn who_holds_something_else_is_named() {
+    fn names_differing_voters() {
         check(&[], None);
         check(&[[7, 0, 0]], None);
         check(&[[7, 7, 7]], Some(&[]));
         check(&[[7, 8, 7]], Some(&[2]));
         check(&[[8, 7, 7]], Some(&[1]));
         check(&[[7, 8, 0]], Some(&[2]));
-        // The newest round counts, once it says something.
+        // The latest round counts once it has enough results.
         check(&[[7, 8, 7], [9, 9, 9]], Some(&[]));
         check(&[[7, 8, 7], [9, 0, 9]], Some(&[]));
         check(&[[7, 7, 7], [9, 0, 0]], Some(&[]));
     }
 
     #[test]
-    fn equal_records_are_fed_alike_and_others_not() {
+    fn hash_input_differs_only_for_different_records() {
         let bytes = |ops: &[Op]| {
             let (mut state, mut all) = (State::default(), Vec::new());
             ops.iter().for_each(|op| apply(&mut state, op.clone()));
@@ -138,6 +140,6 @@ mod tests {
         };
         assert_eq!(bytes(&[begin(1)]), bytes(&[begin(1)]));
         assert_ne!(bytes(&[begin(1)]), bytes(&[begin(2)]));
-        assert_ne!(bytes(&[begin(1)]), bytes(&[begin(2), begin(1)]), "its revision is another");
+        assert_ne!(bytes(&[begin(1)]), bytes(&[begin(2), begin(1)]), "the revision differs");
     }
 }

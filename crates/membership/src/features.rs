@@ -1,9 +1,9 @@
-//! The feature level: what commands and members of the cluster may make use of, so that a release which does not know it yet
-//! is never met with it. A flag of the store; raised by the leader once every member knows the next
-//! level, and never lowered. Decided by [`raise`].
+//! The feature level, which gates what commands and members may use, so that no member receives something that its
+//! release does not understand. It is a flag in the store. The leader raises it once every member supports the next
+//! level ([`raise`]), and it is never lowered.
 //!
-//! All members count, not only the voters: any of them may vote next, and one that is off now may come back. Whoever makes a
-//! command, or sends a message, that an older release does not understand asks [`level`] first.
+//! All members count, not only the voters: any of them may become a voter, and one that is down may come back. Check
+//! [`level`] before creating a command or message that an older release does not understand.
 
 use std::collections::BTreeMap;
 
@@ -13,38 +13,38 @@ use crate::id::NodeId;
 use crate::keys;
 use crate::member::{decode, put};
 
-/// The store's flag that holds it.
+/// The store flag that holds the level.
 pub const FLAG: &str = "feature_level";
 
-/// Where clusters start that were founded before there was a flag.
+/// The level of clusters created before the flag existed.
 pub const OLDEST: u32 = 1;
 
-/// The newest level that this release knows. What a level stands for never changes; something new takes the next one:
+/// The highest level that this release supports. A level's meaning never changes, and each new feature takes the next
+/// one:
 ///
-/// 1. what the first release understands
-/// 2. members say which level they know
-/// 3. former members may be in a filter ([`crate::former`]); join tokens that make workers; authorities that are replaced while
-///    the cluster runs
-/// 4. members that do not vote may send voters heartbeats instead of gossiping
+/// 1. The first release.
+/// 2. Members report the level that they support.
+/// 3. The filter of former members ([`crate::former`]), worker-only join tokens, and CA rotation.
+/// 4. Non-voters may send heartbeats to voters instead of gossiping.
 pub const NEWEST: u32 = 4;
 
-/// From this level on every member knows that another may have no right to vote, and that there may be two of an authority.
+/// From this level on, every member supports members that are barred from voting, and two versions of a CA.
 pub const TRUST: u32 = 3;
 
-/// From this level on every voter takes heartbeats, so that those who do not vote need not gossip.
+/// From this level on, every voter accepts heartbeats, so non-voters need not gossip.
 pub const HEARTBEATS: u32 = 4;
 
-/// The level in force.
+/// Returns the active feature level.
 pub fn level(view: &View) -> u32 {
     view.flag(FLAG).parse().unwrap_or(OLDEST)
 }
 
-/// What each member said that it knows; one that said nothing runs the first release, or has just joined.
+/// Returns the level that each member supports. A member without an entry runs the first release or has just joined.
 pub fn known(view: &View) -> BTreeMap<NodeId, u32> {
     said(view, Revision(0))
 }
 
-/// What members said after that revision.
+/// Returns the levels reported after revision `after`.
 pub fn said(view: &View, after: Revision) -> BTreeMap<NodeId, u32> {
     let records = view.range(keys::FEATURES, None).filter(|record| record.modified > after);
     let known = records.filter_map(|record| {
@@ -54,23 +54,23 @@ pub fn said(view: &View, after: Revision) -> BTreeMap<NodeId, u32> {
     known.collect()
 }
 
-/// What a member says that it knows.
+/// Returns the operation that records the level a member supports.
 pub fn say(member: NodeId, level: u32) -> Op {
     put(keys::features(member), &level)
 }
 
-/// The level to raise to, if each of the members knows a higher one than that in force, and so does this release.
+/// Returns the level to raise to, if all members and this release support a higher one than `now`.
 pub fn raise(members: impl IntoIterator<Item = NodeId>, known: &BTreeMap<NodeId, u32>, now: u32) -> Option<u32> {
     let levels = members.into_iter().map(|member| known.get(&member).copied().unwrap_or(OLDEST));
     levels.min().map(|lowest| lowest.min(NEWEST)).filter(|level| *level > now)
 }
 
-/// Guard and operation that put a level in force, unless another was meanwhile.
+/// Returns the precondition and operation that activate a level, unless the level changes concurrently.
 pub fn put_in_force(view: &View, level: u32) -> (Guard, Op) {
     (Guard::Flag(FLAG.into(), view.flag(FLAG).into()), found_with(level))
 }
 
-/// A new cluster starts with all that its founder knows.
+/// Returns the operation that sets the level. A new cluster starts at its first member's highest level.
 pub fn found_with(level: u32) -> Op {
     Op::SetFlag(FLAG.into(), level.to_string().into())
 }
@@ -82,8 +82,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_is_raised_once_every_member_knows_it_and_never_lowered() {
-        // What each member said (0: nothing), the level in force, what it is raised to.
+    fn raises_once_all_members_support_level_and_never_lowers() {
+        // Each member's level (0 means none), the active level, and the expected new level.
         let rows: &[(&[u32], u32, Option<u32>)] = &[
             (&[2, 2, 2], 1, Some(2)),
             (&[2, 2, 1], 1, None),
@@ -91,7 +91,7 @@ mod tests {
             (&[2], 1, Some(2)),
             (&[2, 2], 2, None),
             (&[1, 2], 2, None),
-            // The leader runs an older release than the others: it puts in force what it knows itself.
+            // The leader runs an older release than the others, so it activates its own highest level.
             (&[7, 7, 7], 1, Some(NEWEST)),
             (&[7, 7, 7], NEWEST, None),
             (&[], 1, None),
@@ -105,13 +105,13 @@ mod tests {
     }
 
     #[test]
-    fn who_was_removed_holds_nobody_up() {
+    fn removed_member_does_not_block_raise() {
         let known = BTreeMap::from([(NodeId(1), 2), (NodeId(2), 1)]);
         assert_eq!(raise([NodeId(1)], &known, 1), Some(2));
     }
 
     #[test]
-    fn a_level_is_put_in_force_once() {
+    fn level_is_activated_once() {
         let mut state = State::default();
         assert_eq!((level(&state.view()), known(&state.view())), (OLDEST, BTreeMap::new()));
         let (guard, op) = put_in_force(&state.view(), 2);

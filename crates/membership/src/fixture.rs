@@ -1,8 +1,8 @@
-//! Members as the tests of several modules need them.
+//! Member fixtures shared by several modules' tests.
 
 use crate::{KeyFingerprint, Member, NodeId, Role, VoterPreference};
 
-/// One with a name and a key of its own, and nothing else that sets it apart.
+/// Builds a member with a unique name and key, and defaults otherwise.
 pub(crate) fn member(id: u64, role: Role) -> Member {
     Member {
         id: NodeId(id),

@@ -1,28 +1,31 @@
-//! Former members. Their ids and keys are refused for ever, and that in bounded room: the newest are remembered one by one and
-//! told to all, since their machines may still run and are to hear of it; the others by a Bloom filter, which never forgets one
-//! and now and then takes a stranger for one, who joins with a new identity then. Main functions: [`removed`], `is_former`, [`fold`].
+//! Tracks former members, whose IDs and keys are permanently rejected, in bounded space.
+//!
+//! The most recent ones are stored individually and sent to all nodes, because their machines may still run and must
+//! learn of the removal. Older ones move into a Bloom filter. It has no false negatives; a node that hits a false
+//! positive joins with a new identity.
 
 use store::{Body, Guard, Op, Revision, View};
 
 use crate::id::{KeyFingerprint, NodeId};
 use crate::{features, keys};
 
-/// The feature level from which on voters know the filter: before, one that does not would admit whom it holds.
+/// The feature level from which voters support the filter. An older voter would admit the nodes in it.
 const LEVEL: u32 = 3;
 
-/// Former members that are remembered one by one: 10 KiB of each answer to a joiner.
+/// Former members that stay stored individually, which add 10 KiB to each join response.
 const KEPT: usize = 256;
 
-/// Folded only past so many, so that the filter is not written at each removal.
+/// Folding starts only above this count, so that the filter is not rewritten at each removal.
 const MOST: usize = 2 * KEPT;
 
-/// Bytes of the filter. With 50,000 former members it takes one joiner in a hundred for one of them, with 10,000 none.
+/// Size of the filter. The false positive rate is 1% with 50,000 former members, and negligible with 10,000.
 const FILTER_BYTES: usize = 128 << 10;
 
-/// Bits set for each id and each key: the best for ten bits an entry.
+/// Bits set for each ID and each key, which is optimal for ten bits per entry.
 const BITS: u64 = 7;
 
-/// Ids and keys of the former members that are remembered one by one: claimed, but no longer by a member.
+/// Returns the IDs and keys of the individually stored former members: those that are claimed but have no member
+/// record.
 pub fn removed(view: &View) -> Vec<(NodeId, KeyFingerprint)> {
     let claims = view.claims(keys::ID_CLAIMS);
     let parsed = claims.filter_map(|(name, key)| {
@@ -33,36 +36,36 @@ pub fn removed(view: &View) -> Vec<(NodeId, KeyFingerprint)> {
     gone.filter_map(|(id, key)| Some((id, key.parse().ok()?))).collect()
 }
 
-/// Whether anybody was removed after that revision.
+/// Returns whether a member was removed after revision `after`.
 pub fn is_removed_after(view: &View, after: Revision) -> bool {
     view.range(keys::FORMERS, None).any(|record| record.modified > after)
         || view.get(keys::FORMER).is_some_and(|record| record.modified > after)
 }
 
-/// Whether somebody was a member under this id or key, and is no longer. Not to be asked of members.
+/// Returns whether this ID or key belonged to a former member. Do not call it for current members.
 pub(crate) fn is_former(view: &View, id: NodeId, key: KeyFingerprint) -> bool {
     let claimed = view.claim(&keys::id_claim(id)).is_some();
     claimed || knows_key(view, key) || Filter::of(view).is_some_and(|filter| filter.has(seed_of_id(id)))
 }
 
-/// Whether this key is a member's, or was.
+/// Returns whether this key belongs to a current or former member.
 pub fn knows_key(view: &View, key: KeyFingerprint) -> bool {
     let claimed = view.claim(&keys::key_claim(key)).is_some();
     claimed || Filter::of(view).is_some_and(|filter| filter.has(seed_of_key(key)))
 }
 
-/// What is written besides when a member is removed: the order in which they went.
+/// Returns the extra operation of a removal, which records the order of removals.
 pub(crate) fn note(id: NodeId) -> Op {
     put(keys::former(id), Vec::new())
 }
 
-/// Moves the oldest former members into the filter, where too many are remembered one by one.
+/// Moves the oldest former members into the filter if too many are stored individually.
 pub fn fold(view: &View) -> Option<(Vec<Guard>, Vec<Op>)> {
     let mut former = removed(view);
     if former.len() <= MOST || features::level(view) < LEVEL {
         return None;
     }
-    // Those without a note went before there were any.
+    // Members without a removal record were removed before those records existed.
     former.sort_by_key(|(id, _)| view.get(&keys::former(*id)).map(|record| record.modified));
     let guard = match view.get(keys::FORMER) {
         Some(record) => Guard::Unchanged(keys::FORMER.into(), record.modified),
@@ -88,7 +91,7 @@ fn put(key: store::Key, bytes: Vec<u8>) -> Op {
     Op::Put { key, body, labels: Vec::new(), fields: Vec::new(), indexes: Vec::new() }
 }
 
-/// A Bloom filter (1970): a set that only grows, in constant room. **Fixed early**: which bits stand for whom is stored.
+/// A Bloom filter: a grow-only set in constant space. The bits are stored, so the hashing must never change.
 struct Filter(Vec<u8>);
 
 impl Default for Filter {
@@ -112,14 +115,14 @@ impl Filter {
         self.bits(seed).all(|bit| self.0[bit / 8] >> (bit % 8) & 1 == 1)
     }
 
-    /// Two hashes stand for all (Kirsch and Mitzenmacher, 2006).
+    /// Derives all bit positions from two hashes (Kirsch and Mitzenmacher, 2006).
     fn bits(&self, seed: u64) -> impl Iterator<Item = usize> + use<> {
         let (first, second, size) = (mix(seed), mix(!seed) | 1, self.0.len() as u64 * 8);
         (0..BITS).map(move |turn| (first.wrapping_add(second.wrapping_mul(turn)) % size) as usize)
     }
 }
 
-/// Ids are random but for their upper bits; a key's fingerprint is a hash. Neither may be taken for the other.
+/// IDs are random except for their upper bits, and a key's fingerprint is a hash. The two seeds must not collide.
 fn seed_of_id(id: NodeId) -> u64 {
     id.0
 }

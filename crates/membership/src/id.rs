@@ -1,19 +1,20 @@
-//! Who a node is: a random number made with its data directory, bound to its key in the replicated membership.
+//! Node identity: a random ID created with the data directory, and bound to the node's key in the replicated
+//! membership.
 
 use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
-/// Random identity of one data directory. The upper 8 bits name the cell and are 0 in the first release.
-/// Shown as 16 hexadecimal digits. Never used again once its node left (**fixed early**).
+/// The random ID of one data directory, shown as 16 hexadecimal digits. It is never reused after its node has left. The
+/// upper 8 bits identify the cell and are 0 in the first release. The format must stay stable.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub u64);
 
-/// Bits of a [`NodeId`] that are random; the rest names the cell.
+/// Number of random bits in a [`NodeId`]. The rest identify the cell.
 const RANDOM_BITS: u32 = 56;
 
 impl NodeId {
-    /// The id that 64 random bits stand for, in cell 0.
+    /// Creates an ID in cell 0 from 64 random bits.
     pub fn from_random(bits: u64) -> Self {
         Self(bits & ((1 << RANDOM_BITS) - 1))
     }
@@ -37,7 +38,7 @@ impl fmt::Debug for NodeId {
     }
 }
 
-/// A text that is no [`NodeId`].
+/// The text is not a valid [`NodeId`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a node id is 16 hexadecimal digits in lower case")]
 pub struct NodeIdError;
@@ -54,7 +55,7 @@ impl FromStr for NodeId {
     }
 }
 
-/// Text for people (JSON, whose numbers lose 64-bit precision), a number for bincode.
+/// Serializes as a string in JSON, whose numbers lack 64-bit precision, and as a number in bincode.
 impl Serialize for NodeId {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable() { serializer.collect_str(self) } else { serializer.serialize_u64(self.0) }
@@ -71,7 +72,7 @@ impl<'de> Deserialize<'de> for NodeId {
     }
 }
 
-/// What a member is to the quorum, by the replicated membership.
+/// A member's role, as recorded in the replicated membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
@@ -83,7 +84,8 @@ pub enum Role {
     Voter,
 }
 
-/// SHA-256 of a public key's SubjectPublicKeyInfo: what a member is known by. Shown as 64 hexadecimal digits.
+/// The SHA-256 of a public key's SubjectPublicKeyInfo, by which a member is authenticated. Shown as 64 hexadecimal
+/// digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyFingerprint(pub [u8; 32]);
 
@@ -137,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_and_fingerprints_read_what_they_print() {
+    fn ids_and_fingerprints_round_trip() {
         let id = NodeId::from_random(u64::MAX);
         assert_eq!(id.to_string().parse(), Ok(id));
         assert_eq!(id.0 >> RANDOM_BITS, 0);

@@ -1,7 +1,7 @@
-//! Who belongs to the cluster: member records, join tokens, and who of the members votes.
+//! Cluster membership: member records, join tokens and the choice of voters.
 //!
-//! Pure: builds [`store::Command`]s from a [`store::View`] and plans quorum changes; time and randomness are
-//! arguments. What is stored under `mesh/` is defined here and nowhere else (**fixed early**).
+//! The crate performs no I/O. It builds [`store::Command`]s from a [`store::View`] and plans voter changes, taking time
+//! and randomness as arguments. It alone defines the records under `mesh/`, whose format must stay stable.
 
 pub mod addresses;
 mod admit;

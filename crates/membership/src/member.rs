@@ -1,4 +1,4 @@
-//! The replicated records: what the cluster and each member are. Stored as JSON; unknown fields are kept out.
+//! The replicated records of the cluster and its members, stored as JSON.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,52 +10,51 @@ use store::{Body, Key, Op, Record, Revision, View};
 use crate::id::{KeyFingerprint, NodeId, Role};
 use crate::keys;
 
-/// Port of pods' endpoints unless set otherwise (UDP).
+/// Default UDP port of the pod overlay.
 const PODS_PORT: u16 = 7444;
 
-/// Facts about the cluster, written when it is founded. Addresses are lists: one entry a family.
+/// Cluster-wide settings, written at bootstrap. Range lists have one entry per IP family.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Cluster {
-    /// Random id; certificates and gossip carry it, so that two clusters never mix.
+    /// A random ID. Certificates and gossip carry it, so that two clusters never mix.
     pub id: String,
-    /// Raised by recover and restore; members of an older one are refused.
+    /// Increased by recover and restore. Members of an older incarnation are rejected.
     pub incarnation: u64,
-    /// Ranges that nodes' pod ranges are cut from.
+    /// CIDRs from which nodes' pod ranges are allocated.
     pub pod_ranges: Vec<IpNet>,
-    /// Ranges that Services' addresses are taken from.
+    /// CIDRs from which Service addresses are allocated.
     pub service_ranges: Vec<IpNet>,
     /// Prefix length of one node's IPv4 pod range; IPv6 ranges are /64.
     pub node_prefix: u8,
-    /// Suffix of every Service's DNS name.
+    /// The cluster's DNS domain.
     pub domain: String,
 }
 
-/// Whether a member may vote.
+/// Whether a member may become a voter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum VoterPreference {
-    /// As the quorum needs.
+    /// It becomes a voter if one is needed.
     #[default]
     Auto,
-    /// Before those that say auto.
+    /// It is chosen before members with `Auto`.
     Prefer,
-    /// Never.
+    /// It never becomes a voter.
     Never,
-    /// It has no right to, whatever it wishes: its join token makes workers. Known from [`features::TRUST`] on.
-    ///
-    /// [`features::TRUST`]: crate::features::TRUST
+    /// It joined with a worker-only token and cannot become a voter, whatever it requests. Supported from
+    /// [`crate::features::TRUST`] on.
     Barred,
 }
 
 impl VoterPreference {
-    /// Whether it may be given a vote, and with it the log and the cluster key.
+    /// Returns whether the member may become a voter, and so receive the Raft log and the cluster key.
     pub fn may_vote(self) -> bool {
         matches!(self, Self::Auto | Self::Prefer)
     }
 
-    /// What becomes of it where the member itself wishes for something else. Who has no right gets none by asking, and
-    /// nobody takes it from itself.
+    /// Returns the preference after the member itself requests another. A barred member stays barred, and a member
+    /// cannot bar itself.
     pub fn wishing(self, wish: Self) -> Self {
         match (self, wish) {
             (Self::Barred, _) => Self::Barred,
@@ -65,35 +64,36 @@ impl VoterPreference {
     }
 }
 
-/// One member. Only what is here is believed; gossip is a hint.
+/// A member record. It is authoritative, whereas gossip is only a hint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Member {
-    /// Its identity.
+    /// The member's ID.
     pub id: NodeId,
-    /// Its label: the name of its Node object.
+    /// The name of its Node object.
     pub name: String,
-    /// The key that proves the identity.
+    /// The key that authenticates it.
     pub key: KeyFingerprint,
-    /// Where its control endpoint listens.
+    /// Addresses of its control endpoint.
     pub addresses: Vec<SocketAddr>,
-    /// Where its API endpoint listens.
+    /// Addresses of its API endpoint.
     pub api_addresses: Vec<SocketAddr>,
-    /// Where its pods' endpoint listens; the node itself says so once it is up. Until then see [`Member::pods_endpoints`].
+    /// Addresses of its overlay endpoint, which the node records once it is up. See [`Member::pods_endpoints`] for the
+    /// default.
     #[serde(default)]
     pub pod_addresses: Vec<SocketAddr>,
-    /// Its part in the quorum.
+    /// Its role.
     pub role: Role,
-    /// Whether it may vote.
+    /// Whether it may become a voter.
     #[serde(default)]
     pub voter: VoterPreference,
-    /// Failure zone; voters are spread over zones.
+    /// Its failure zone. Voters are spread across zones.
     #[serde(default)]
     pub zone: String,
-    /// Addresses of its pods, one range a family.
+    /// Its pod ranges, one per IP family.
     #[serde(default)]
     pub pod_ranges: Vec<IpNet>,
-    /// Whether it asked to leave; it then gets no role and is removed next.
+    /// Whether it is leaving. It then gets no role and is removed.
     #[serde(default)]
     pub leaving: bool,
     /// Labels for its Node object, given at join.
@@ -102,7 +102,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// Where its pods' endpoint listens; at the usual port, where the node has not said yet.
+    /// Returns the addresses of the overlay endpoint, using the default port if the node has not recorded any yet.
     pub fn pods_endpoints(&self) -> Vec<SocketAddr> {
         if self.pod_addresses.is_empty() {
             return self.addresses.iter().map(|address| SocketAddr::new(address.ip(), PODS_PORT)).collect();
@@ -111,50 +111,50 @@ impl Member {
     }
 }
 
-/// All members, by id.
+/// Returns all members, sorted by ID.
 pub fn members(view: &View) -> Vec<Member> {
     changed(view, Revision(0))
 }
 
-/// Those whose record was written after that revision.
+/// Returns the members whose record was written after revision `after`.
 pub fn changed(view: &View, after: Revision) -> Vec<Member> {
     let records = view.range(keys::MEMBERS, None).filter(|record| record.modified > after);
     records.filter_map(|record| decode(record)).collect()
 }
 
-/// Whether they are as they were at that revision, when there were so many.
+/// Returns whether the members are unchanged since revision `since`, when there were `count` of them.
 pub fn are_unchanged(view: &View, since: Revision, count: usize) -> bool {
     let mut seen = 0;
     let mut records = view.range(keys::MEMBERS, None).inspect(|_| seen += 1);
     records.all(|record| record.modified <= since) && seen == count
 }
 
-/// How many were written after that revision.
+/// Returns the number of member records written after revision `after`.
 pub fn count_changed(view: &View, after: Revision) -> usize {
     view.range(keys::MEMBERS, None).filter(|record| record.modified > after).count()
 }
 
-/// How many there are.
+/// Returns the number of members.
 pub fn count(view: &View) -> usize {
     view.range(keys::MEMBERS, None).count()
 }
 
-/// One member.
+/// Returns one member.
 pub fn member(view: &View, id: NodeId) -> Option<Member> {
     view.get(&keys::member(id)).and_then(|record| decode(record))
 }
 
-/// The cluster's facts, once it is founded.
+/// Returns the cluster record, if the cluster has been bootstrapped.
 pub fn cluster(view: &View) -> Option<Cluster> {
     view.get(keys::CLUSTER).and_then(|record| decode(record))
 }
 
-/// Decodes one of our JSON records.
+/// Decodes a JSON membership record.
 pub fn decode<T: DeserializeOwned>(record: &Record) -> Option<T> {
     serde_json::from_slice(&record.body.head).ok()
 }
 
-/// The operation that stores a value as JSON under a key.
+/// Returns the operation that stores a value as JSON.
 pub fn put<T: Serialize>(key: Key, value: &T) -> Op {
     let head = serde_json::to_vec(value).expect("records have string keys and finite numbers");
     let body = Body { head: head.into(), tail: Default::default() };
@@ -166,16 +166,16 @@ mod tests {
     use super::VoterPreference::{self, Auto, Barred, Never, Prefer};
 
     #[test]
-    fn who_has_no_right_to_vote_gets_none_by_asking() {
+    fn barred_member_cannot_request_vote() {
         for wish in [Auto, Prefer, Never, Barred] {
             assert!(!Barred.wishing(wish).may_vote(), "{wish:?}");
-            assert_ne!(Auto.wishing(wish), Barred, "{wish:?}: nobody gives up the right itself");
+            assert_ne!(Auto.wishing(wish), Barred, "{wish:?}: a member cannot bar itself");
         }
         assert!(Never.wishing(Prefer).may_vote());
     }
 
     #[test]
-    fn stored_preferences_are_read_for_ever() {
+    fn stored_preferences_stay_readable() {
         let stored = r#"["auto","prefer","never","barred"]"#;
         assert_eq!(serde_json::from_str::<Vec<VoterPreference>>(stored).unwrap(), [Auto, Prefer, Never, Barred]);
     }

@@ -1,5 +1,4 @@
-//! The ranges that nodes' pod ranges are cut from: those that a cluster was founded with, and those added since. Pure. Main
-//! functions: [`pools`], [`add`], [`complete`], `free`.
+//! The pools from which nodes' pod ranges are allocated: those set at bootstrap and those added later.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -11,51 +10,51 @@ use store::{Guard, Op, View};
 use crate::keys;
 use crate::member::{Cluster, Member, cluster, decode, members, put};
 
-/// Ranges that may be added: each is compared with all others and told to every node.
+/// Maximum added pools. Each is compared with all others and sent to every node.
 const ADDED_MAX: usize = 64;
 
-/// Members that get a range of another family in one transaction.
+/// Members that get a range of the second IP family in one transaction.
 const AT_ONCE: usize = 64;
 
-/// Largest and smallest IPv4 range of a node: 32,766 and 2 pods.
+/// Prefix lengths of the largest and smallest IPv4 range of a node: 32,766 and 2 pods.
 const NODE_PREFIXES: (u8, u8) = (17, 30);
-/// Prefix of a node's IPv6 range.
+/// Prefix length of a node's IPv6 range.
 const NODE_PREFIX_V6: u8 = 64;
 
-/// A range, and how much of it one node gets.
+/// A CIDR and the size of each node's share of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Pool {
-    /// The range.
+    /// The CIDR.
     pub range: IpNet,
-    /// Prefix length of one node's part.
+    /// Prefix length of one node's range.
     pub node_prefix: u8,
 }
 
-/// Why a range cannot be added; for the person who asked.
+/// The reason why a pool cannot be added.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RangeRefused {
-    /// Nothing to add to.
-    #[error("the cluster is not founded yet")]
+    /// The cluster record does not exist yet.
+    #[error("the cluster has not been created yet")]
     NotReady,
-    /// No node has room in it, or nearly none has.
-    #[error("a node's part of {0} must be a /{1} to /{2}")]
+    /// The node prefix length is out of range for this pool.
+    #[error("a node's range in {0} must be a /{1} to /{2}")]
     NodePrefix(IpNet, u8, u8),
-    /// Something else has addresses of it.
+    /// The CIDR overlaps addresses that are in use.
     #[error("{0} overlaps with {1}, which is in use: {2}")]
     Overlap(IpNet, IpNet, &'static str),
-    /// A larger one would have done.
-    #[error("{ADDED_MAX} ranges were added already: add a larger one next time")]
+    /// The maximum number of pools has been reached.
+    #[error("{ADDED_MAX} ranges have already been added, which is the maximum")]
     TooMany,
 }
 
 impl Pool {
-    /// As many nodes have room in it.
+    /// Returns how many nodes fit in the pool.
     pub fn nodes_max(&self) -> u64 {
         1 << (self.node_prefix - self.range.prefix_len()).min(63)
     }
 
-    /// Prefix of a node's part where nobody says otherwise.
+    /// Returns the default node prefix length for a range.
     fn usual_prefix(cluster: &Cluster, range: &IpNet) -> u8 {
         if range.addr().is_ipv4() { cluster.node_prefix } else { NODE_PREFIX_V6 }
     }
@@ -69,7 +68,7 @@ impl Pool {
     }
 }
 
-/// Those that a cluster was founded with.
+/// Returns the pools set at bootstrap.
 pub(crate) fn founding(cluster: &Cluster) -> Vec<Pool> {
     let pool = |range: &IpNet| Pool { range: range.trunc(), node_prefix: Pool::usual_prefix(cluster, range) };
     cluster.pod_ranges.iter().map(pool).collect()
@@ -79,17 +78,17 @@ fn added(view: &View) -> Vec<Pool> {
     view.get(keys::POD_RANGES).and_then(|record| decode(record)).unwrap_or_default()
 }
 
-/// All, in the order in which nodes are served from them.
+/// Returns all pools, in allocation order.
 pub fn pools(view: &View) -> Vec<Pool> {
     let founding = cluster(view).map(|cluster| founding(&cluster)).unwrap_or_default();
     founding.into_iter().chain(added(view)).collect()
 }
 
-/// The transaction that adds one; without `node_prefix` nodes get as much as from the first ranges. One of another family makes
-/// the cluster dual-stack: see [`complete`]. `services`: ranges of Services beside those of the founding.
+/// Builds the transaction that adds a pool. Without `node_prefix`, the cluster's default applies. A pool of the other
+/// IP family makes the cluster dual-stack; see [`complete`]. `services` are the Service ranges added after bootstrap.
 ///
 /// # Errors
-/// [`RangeRefused`].
+/// See [`RangeError`].
 pub fn add(
     view: &View,
     range: IpNet,
@@ -113,8 +112,8 @@ pub fn add(
     Ok((vec![guard], vec![put(keys::POD_RANGES.into(), &pools)]))
 }
 
-/// The transaction that gives some members a part of the family that they lack: the cluster has had it for less time than they are
-/// members. `None` where nobody lacks any, or there is no room.
+/// Builds a transaction that gives some members a range of the IP family that they lack, because it was added after
+/// they joined. Returns `None` if no member lacks one or no range is free.
 pub fn complete(view: &View, members: &[Member]) -> Option<(Vec<Guard>, Vec<Op>)> {
     let has = |ranges: &[IpNet], four| ranges.iter().any(|range| range.addr().is_ipv4() == four);
     let lacks = |member: &&Member| !(has(&member.pod_ranges, true) && has(&member.pod_ranges, false));
@@ -149,7 +148,7 @@ fn refuse_overlap(view: &View, cluster: &Cluster, range: IpNet, more: &[IpNet]) 
     taken.map_or(Ok(()), |(other, whose)| Err(RangeRefused::Overlap(range, other, whose)))
 }
 
-/// The first free part of each family, in the pools' order; `None` where a family has none.
+/// Returns the first free range of each IP family, in pool order, or `None` if a family is exhausted.
 pub(crate) fn free(pools: &[Pool], taken: &BTreeSet<IpNet>) -> Option<Vec<IpNet>> {
     let has = |v4| pools.iter().any(|pool| pool.range.addr().is_ipv4() == v4);
     let family = |v4| has(v4).then(|| part(pools, v4, taken));
@@ -157,7 +156,7 @@ pub(crate) fn free(pools: &[Pool], taken: &BTreeSet<IpNet>) -> Option<Vec<IpNet>
     [family(first_is_v4), family(!first_is_v4)].into_iter().flatten().collect()
 }
 
-/// The first free part of a family.
+/// Returns the first free range of one IP family.
 fn part(pools: &[Pool], v4: bool, taken: &BTreeSet<IpNet>) -> Option<IpNet> {
     let find = |pool: &Pool| pool.range.subnets(pool.node_prefix).ok()?.find(|part| !taken.contains(part));
     pools.iter().filter(|pool| pool.range.addr().is_ipv4() == v4).find_map(find)

@@ -1,5 +1,5 @@
-//! Transactions that begin a new history after disks were lost: [`survive`] on one of the old members, [`restore`] on a
-//! node that is none. Which state they start from, and that its revision moves on, is `consensus`'s.
+//! The transactions that start a new history after disks were lost: [`survive`] on an existing member, and [`restore`]
+//! on a new node. The `consensus` crate provides the starting state and advances its revision.
 
 use std::collections::BTreeSet;
 
@@ -10,35 +10,35 @@ use crate::keys;
 use crate::member::{Cluster, Member, cluster, member, members, put};
 use crate::{found, remove};
 
-/// What a recovery comes to.
+/// The plan of a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovery {
-    /// Apply this.
+    /// The command to apply.
     pub command: Command,
-    /// The member that alone votes from then on.
+    /// The only voter afterwards.
     pub voter: Member,
-    /// Members that are forgotten: refused for ever under their present ids, even with their disks intact.
+    /// The members that are removed. Their IDs are permanently rejected, even if their disks are intact.
     pub forgotten: Vec<Member>,
-    /// The cluster's facts from then on.
+    /// The cluster record afterwards.
     pub cluster: Cluster,
 }
 
-/// Why a state cannot be recovered from.
+/// The reason why a state cannot be recovered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecoveryRefused {
-    /// The state was never founded.
-    #[error("it holds no cluster: it was never told of one")]
+    /// The state has no cluster record.
+    #[error("it holds no cluster: it never received the cluster's state")]
     Unfounded,
-    /// The survivor was removed, or never admitted as far as its disk knows.
-    #[error("node {0} is no member in the state on its own disk")]
+    /// According to its own disk, the survivor was removed or never admitted.
+    #[error("node {0} is not a member in the state on its own disk")]
     NoMember(NodeId),
 }
 
-/// One member goes on alone: who voted beside it is forgotten, since two of them that come back could elect a leader of the
-/// old history. Whoever did not vote stays a member. `incarnation` must be above the cluster's.
+/// Makes one member the only voter. The other voters are removed, because two of them that come back could elect a
+/// leader of the old history. Non-voters stay members. `incarnation` must be higher than the cluster's.
 ///
 /// # Errors
-/// [`RecoveryRefused`].
+/// See [`RecoveryError`].
 pub fn survive(
     view: &View,
     survivor: NodeId,
@@ -59,11 +59,11 @@ pub fn survive(
     Ok(Recovery { command: Command { request, guards: Vec::new(), ops }, voter, forgotten, cluster })
 }
 
-/// A node that was no member goes on alone with a backup's state; all members of it are forgotten, also where the node has
-/// the name of one. `incarnation` must be above the cluster's.
+/// Makes a new node the only member of a backup's cluster. All members in the backup are removed, even one with the
+/// same name. `incarnation` must be higher than the cluster's.
 ///
 /// # Errors
-/// [`RecoveryRefused::Unfounded`].
+/// Returns [`RecoveryError::NoCluster`] if the state has no cluster record.
 pub fn restore(view: &View, voter: Member, incarnation: u64, request: RequestId) -> Result<Recovery, RecoveryRefused> {
     let cluster = Cluster { incarnation, ..cluster(view).ok_or(RecoveryRefused::Unfounded)? };
     let forgotten = members(view);

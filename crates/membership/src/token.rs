@@ -1,28 +1,28 @@
-//! Join tokens as stored: only a hash of the secret. The text form that people paste is `net`'s.
+//! Stored join tokens, which hold only a hash of the secret. The `net` crate defines the text form.
 
 use serde::{Deserialize, Serialize};
 use store::View;
 
 use crate::{VoterPreference, keys, member};
 
-/// How long a token admits nodes, unless said otherwise: 24 h, in seconds.
+/// Default lifetime of a token: 24 hours, in seconds.
 pub const DEFAULT_TTL_SECONDS: i64 = 24 * 3600;
 
 /// A stored join token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TokenRecord {
-    /// Public part, which names the token.
+    /// The token's public ID.
     pub id: String,
     /// Hash of the secret, hexadecimal.
     pub secret_hash: String,
-    /// Unix seconds.
+    /// Creation time in Unix seconds.
     pub created: i64,
-    /// Unix seconds from which on it is refused.
+    /// Expiry time in Unix seconds.
     pub expires: i64,
-    /// Admits one node only.
+    /// Whether it admits only one node.
     pub once: bool,
-    /// Makes workers: members that never vote, and so never get the cluster's keys.
+    /// Whether it admits only workers, which never vote and so never get the cluster's keys.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub worker: bool,
     /// Name of the node that used a `once` token.
@@ -31,19 +31,19 @@ pub struct TokenRecord {
 }
 
 impl TokenRecord {
-    /// Whether it still admits a node at this time (Unix seconds).
+    /// Returns whether the token still admits a node at `now` (Unix seconds).
     pub fn usable(&self, now: i64) -> bool {
         now < self.expires && self.used_by.is_none()
     }
 
-    /// The part that a new member gets in voting, which wishes for this one.
+    /// Returns the voter preference of a node that joins with this token and requests `requested`.
     pub fn grants(&self, wish: VoterPreference) -> VoterPreference {
         let right = if self.worker { VoterPreference::Barred } else { VoterPreference::Auto };
         right.wishing(wish)
     }
 }
 
-/// All tokens, by id.
+/// Returns all tokens, sorted by ID.
 pub fn tokens(view: &View) -> Vec<TokenRecord> {
     view.range(keys::TOKENS, None).filter_map(|record| member::decode(record)).collect()
 }

@@ -1,4 +1,5 @@
-//! The replicated records about authorities and the certificates they signed. The authorities themselves are sealed secrets.
+//! The replicated records about CA rotation and certificate revocation. The CAs themselves are stored as encrypted
+//! secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,53 +9,53 @@ use store::{Body, Op, View};
 use crate::id::KeyFingerprint;
 use crate::{keys, member};
 
-/// Authorities are being replaced: the new ones lie beside the old.
+/// A CA rotation in progress, during which the new CAs are stored next to the old.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Rotation {
-    /// When that began, in Unix seconds.
+    /// When the rotation started, in Unix seconds.
     pub begun: i64,
 }
 
-/// What nodes must know of the authorities in force.
+/// What nodes must know about the current CAs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Authorities {
-    /// Hash of the key that signs nodes' certificates: members with another's ask for a new one.
+    /// Fingerprint of the node CA's key. A member with a certificate from another CA requests a new one.
     pub node: KeyFingerprint,
-    /// Since when there are these, in Unix seconds: ServiceAccount tokens from before are to be renewed.
+    /// When these CAs were introduced, in Unix seconds. Older ServiceAccount tokens must be renewed.
     pub since: i64,
 }
 
-/// Certificates of one user that count no more.
+/// The revocation of one user's certificates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RevokedUser {
-    /// Those that are valid from before this second on (Unix time).
+    /// Certificates whose validity starts before this Unix time are revoked.
     pub before: i64,
 }
 
-/// A certificate that counts no more.
+/// A revoked certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RevokedCertificate {
-    /// Whom it names.
+    /// The certificate's user.
     pub user: String,
-    /// When it would have ended, in Unix seconds: then the record may go.
+    /// The certificate's expiry in Unix seconds, after which this record can be deleted.
     pub expires: i64,
 }
 
-/// The rotation under way, if one is.
+/// Returns the rotation in progress, if any.
 pub fn rotation(view: &View) -> Option<Rotation> {
     view.get(keys::ROTATION).and_then(|record| member::decode(record))
 }
 
-/// What is to be known of the authorities in force; `None` while they are the first.
+/// Returns the current CAs' record, or `None` if they have never been replaced.
 pub fn authorities(view: &View) -> Option<Authorities> {
     view.get(keys::AUTHORITIES).and_then(|record| member::decode(record))
 }
 
-/// Users, and from which second on their certificates must be valid.
+/// Returns each revoked user with the earliest accepted start of validity.
 pub fn revoked_users(view: &View) -> BTreeMap<String, i64> {
     let records = view.range(keys::REVOKED_USERS, None);
     let users = records.filter_map(|record| {
@@ -64,13 +65,13 @@ pub fn revoked_users(view: &View) -> BTreeMap<String, i64> {
     users.collect()
 }
 
-/// Ids of certificates that count no more.
+/// Returns the IDs of the revoked certificates.
 pub fn revoked_certificates(view: &View) -> BTreeSet<String> {
     let records = view.range(keys::REVOKED_CERTIFICATES, None);
     records.filter_map(|record| record.key.strip_prefix(keys::REVOKED_CERTIFICATES).map(str::to_owned)).collect()
 }
 
-/// Stores a secret that is sealed already.
+/// Returns the operation that stores an already encrypted secret.
 pub fn put_secret(name: &str, sealed: Vec<u8>) -> Op {
     let body = Body { head: sealed.into(), tail: Default::default() };
     Op::Put { key: keys::secret(name), body, labels: Vec::new(), fields: Vec::new(), indexes: Vec::new() }

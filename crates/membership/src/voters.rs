@@ -1,30 +1,30 @@
-//! Who of the members votes (1 voter for 1-2 members, 3 for 3-4, 5 from 5 on, counted over members, so that
-//! failures never shrink the set). A pure plan: one step at a time, decided anew after each.
+//! Chooses the voters: 1 for 1-2 members, 3 for 3-4, and 5 for more. Unreachable members count too, so failures never
+//! shrink the set. The planner performs no I/O and returns one step at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::{NodeId, Role};
 use crate::member::{Member, VoterPreference};
 
-/// Learners kept beside the voters, ready to replace one that died.
+/// Number of learners kept ready to replace a failed voter.
 pub const STANDBYS: usize = 2;
 
-/// The largest quorum, unless configured: five survive two losses; more only slow every write.
+/// Default maximum number of voters. Five tolerate two failures, and more only slow down every write.
 pub const MAX_VOTERS: usize = 5;
 
-/// What raft says of its own membership.
+/// Raft's view of its membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quorum {
-    /// Who leads.
+    /// The leader.
     pub leader: Option<NodeId>,
-    /// Who votes.
+    /// The voters.
     pub voters: BTreeSet<NodeId>,
-    /// Who receives the log without a vote.
+    /// The nodes that receive the log but do not vote.
     pub learners: BTreeSet<NodeId>,
-    /// Which of the learners hold nearly all of the log.
+    /// The nodes that have nearly the whole log.
     pub caught_up: BTreeSet<NodeId>,
-    /// Whose disks were put back to an older state, and may have forgotten votes and entries: they vote for nobody until they
-    /// were learners.
+    /// The nodes whose disks were rolled back and may have lost votes and entries. They do not vote until they have
+    /// been learners.
     pub rewound: BTreeSet<NodeId>,
 }
 
@@ -33,17 +33,17 @@ pub struct Quorum {
 pub enum Step {
     /// Start sending the log.
     AddLearner(NodeId),
-    /// Hand the cluster key to those that gain a vote, then change the voters in one joint step.
+    /// Send the cluster key to the new voters, then change the voter set in one joint-consensus step.
     SetVoters(BTreeSet<NodeId>),
     /// Stop sending the log.
     DropLearner(NodeId),
-    /// Write down what raft decided.
+    /// Record the member's Raft role in its member record.
     SetRole(NodeId, Role),
-    /// All who gave up their part: forget this member.
+    /// Remove a leaving member that no longer has a Raft role.
     Remove(NodeId),
 }
 
-/// The number of voters for this many members.
+/// Returns the number of voters for this many members.
 pub fn quorum_size(members: usize, max: usize) -> usize {
     let size = match members {
         0..=2 => 1,
@@ -53,35 +53,35 @@ pub fn quorum_size(members: usize, max: usize) -> usize {
     size.min(max)
 }
 
-/// Why a member cannot be removed: what would be left could not agree on anything any more.
+/// The reason why a member cannot be removed: the remaining cluster would have no quorum.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unremovable {
-    /// Nobody would be left.
+    /// It is the last member.
     #[error(
         "node {0} is the last member and cannot be removed; `mesh uninstall` deletes the cluster together with its volumes"
     )]
     Last(String),
-    /// Too few of those who would vote then are alive.
+    /// Too few of the remaining voters are reachable.
     #[error(
-        "without node {name}, {alive} of {wanted} voters would be alive, too few to agree: start {} again, or remove \
-         that first", silent.join(" or ")
+        "without node {name}, {alive} of {wanted} voters would be alive, too few for a quorum: start {} \
+         again, or remove that first", silent.join(" or ")
     )]
     Quorum {
-        /// Whose removal was asked for.
+        /// The member to remove.
         name: String,
-        /// How many of the voters would be alive.
+        /// Number of voters that would be reachable.
         alive: usize,
-        /// How many would vote.
+        /// Number of voters after the removal.
         wanted: usize,
-        /// Names of those that would vote and are silent.
+        /// Names of the voters that would be unreachable.
         silent: Vec<String>,
     },
 }
 
-/// Whether the rest can go on without this member; `silent` are members that are not heard now.
+/// Checks that the cluster keeps a quorum without `leaver`, given the currently unreachable members.
 ///
 /// # Errors
-/// [`Unremovable`] says why not, and the remedy.
+/// Returns the reason and a suggested fix.
 pub fn removable(
     members: &[Member],
     quorum: &Quorum,
@@ -103,8 +103,8 @@ pub fn removable(
     Err(Unremovable::Quorum { name: leaver.name.clone(), alive, wanted, silent: lost })
 }
 
-/// The next step towards the wanted quorum; `None` where all is as wanted. `dead` are members that have been silent
-/// for so long that they should be replaced.
+/// Returns the next step toward the desired voter set, or `None` if there is nothing to do. `dead` are the members that
+/// have been unreachable long enough to be replaced.
 pub fn plan(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: usize) -> Option<Step> {
     if let Some(rest) = without_rewound(quorum, dead) {
         return Some(Step::SetVoters(rest));
@@ -115,7 +115,8 @@ pub fn plan(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: u
     if let Some(id) = voters.union(&learners).find(|id| !known(id)) {
         return Some(Step::AddLearner(*id));
     }
-    // Voters refuse the calls of a node they know as a mere worker: what a newcomer is must be in the log before it votes.
+    // Voters reject Raft calls from a node recorded as a worker, so a newcomer's role must be in the log before it
+    // votes.
     let newcomer = |member: &&Member| quorum.learners.contains(&member.id) && member.role == Role::Worker;
     if let Some(member) = members.iter().find(newcomer) {
         return Some(Step::SetRole(member.id, Role::Standby));
@@ -129,7 +130,8 @@ pub fn plan(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: u
     }
     let needed = |id: &NodeId| voters.contains(id) || learners.contains(id);
     if let Some(id) = quorum.learners.iter().find(|id| !needed(id)) {
-        // A former voter should read of its demotion while it still gets the log, so that it stops its API server at once.
+        // A former voter should see its demotion while it still receives the log, so that it stops its API server
+        // immediately.
         let was_voter = members.iter().any(|member| member.id == *id && member.role == Role::Voter);
         return Some(if was_voter && !dead.contains(id) {
             Step::SetRole(*id, Role::Standby)
@@ -140,28 +142,28 @@ pub fn plan(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: u
     set_roles(members, quorum)
 }
 
-/// Whether more than half are alive. A joint change needs both majorities (Raft, section 6): one to voters that are mostly
-/// dead would end writes until they return, so a leaver keeps its vote as long as nobody else can take it.
+/// Returns whether a majority of `voters` is alive. A joint change needs both majorities (Raft, section 6), so changing
+/// to a mostly dead set would block writes. A leaving member therefore keeps its vote until another can take it.
 fn can_agree(voters: &BTreeSet<NodeId>, dead: &BTreeSet<NodeId>) -> bool {
     voters.difference(dead).count() * 2 > voters.len()
 }
 
-/// The voters that have forgotten nothing, where others have. As many must agree as before, since the others were silent; what
-/// comes next brings the number back.
+/// Returns the voter set without rolled-back voters, if there are any. Those did not vote, so the same number must
+/// agree as before. Later steps restore the set's size.
 fn without_rewound(quorum: &Quorum, dead: &BTreeSet<NodeId>) -> Option<BTreeSet<NodeId>> {
     let rest: BTreeSet<NodeId> = quorum.voters.difference(&quorum.rewound).copied().collect();
     (rest.len() < quorum.voters.len() && can_agree(&rest, dead)).then_some(rest)
 }
 
-/// Whoever has the log takes a dead voter's place at once, although another would be the better choice: that one is still
-/// catching up, and one more death meanwhile could end the quorum.
+/// Replaces a dead voter immediately with any caught-up member, even if a better candidate is still catching up.
+/// Another failure in the meantime could lose the quorum.
 fn stopgap(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: usize) -> Option<BTreeSet<NodeId>> {
-    // One that leaves keeps its vote a little longer.
+    // A leaving member keeps its vote a little longer.
     let will_do = |member: &&Member| {
         quorum.voters.contains(&member.id) || is_eligible(member) && quorum.caught_up.contains(&member.id)
     };
     let holders = members.iter().filter(will_do).collect();
-    // As many as there are, even or odd.
+    // Keep the current size, even if it is even.
     let voters = best(holders, max.min(quorum.voters.len()), quorum, dead);
     let lost = |voters: &BTreeSet<NodeId>| voters.intersection(dead).count();
     (voters.len() == quorum.voters.len() && lost(&voters) < lost(&quorum.voters)).then_some(voters)
@@ -192,7 +194,7 @@ fn is_eligible(member: &&Member) -> bool {
     !member.leaving && member.voter.may_vote()
 }
 
-/// So many of these, by their [`rank`].
+/// Chooses `size` members by their [`rank`].
 fn best(mut left: Vec<&Member>, size: usize, quorum: &Quorum, dead: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let mut zones = BTreeMap::<&str, usize>::new();
     let mut chosen = BTreeSet::new();
@@ -209,15 +211,15 @@ fn best(mut left: Vec<&Member>, size: usize, quorum: &Quorum, dead: &BTreeSet<No
     chosen
 }
 
-/// Even quorums survive no more than the odd one below them.
+/// An even number of voters tolerates no more failures than the odd number below it.
 fn largest_odd(count: usize) -> usize {
     if count == 0 { 0 } else { count - (count + 1) % 2 }
 }
 
-/// Lower is better: the living before the dead, and of these who votes already (no other can catch up), the leader (to depose
-/// it costs an election), then preference, then a zone with fewer voters, then the voters that are there before newcomers
-/// (each change costs), then those that have the log. A set that is spread already stays as it is: within a zone its voters
-/// come first.
+/// Ranks a candidate; lower is better. The criteria in order are: alive; if dead, already a voter (no other dead node
+/// can catch up); the leader (deposing it costs an election); `Prefer`; a zone with fewer voters; already a voter (each
+/// change has a cost); having the log. A set that is already spread stays unchanged, because its voters come first
+/// within each zone.
 fn rank(member: &Member, quorum: &Quorum, dead: &BTreeSet<NodeId>, crowd: usize) -> impl Ord + use<> {
     let id = member.id;
     let preference = member.voter != VoterPreference::Prefer;
@@ -235,7 +237,7 @@ fn rank(member: &Member, quorum: &Quorum, dead: &BTreeSet<NodeId>, crowd: usize)
     )
 }
 
-/// Those about to vote, and the standbys: members that have the log already first.
+/// Returns the desired learners: the future voters, and the standbys, preferring members that already have the log.
 fn wanted_learners(
     members: &[Member],
     quorum: &Quorum,

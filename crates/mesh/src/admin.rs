@@ -1,5 +1,6 @@
-//! How the commands ask the running node of this machine: one JSON frame each way over a socket that only its owner
-//! may open. Main type: [`Request`].
+//! The admin socket, through which CLI commands talk to the node running on this machine.
+//!
+//! Each connection carries one JSON [`Request`] and one JSON response. Only the socket's owner can connect.
 
 use std::path::PathBuf;
 
@@ -18,179 +19,179 @@ mod steer;
 mod tokens;
 mod trust;
 
-/// Name of the socket in the data directory.
+/// File name of the admin socket in the data directory.
 pub(crate) const SOCKET: &str = "mesh.sock";
 
-/// What a command wants.
+/// A request from a CLI command to the local node.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Request {
-    /// The node's state; once it is ready, or after this many seconds.
+    /// Returns the node's status.
     Status {
-        /// See above.
+        /// If set, first wait up to this many seconds for the node to become ready.
         wait_seconds: Option<u64>,
     },
-    /// The line that the next machine runs.
+    /// Creates a join token and returns the `mesh join` command line.
     CreateToken {
-        /// How long it admits nodes.
+        /// How long the token is valid.
         ttl_seconds: i64,
-        /// Admit one node only.
+        /// Whether the token admits only one node.
         once: bool,
     },
-    /// As [`Request::CreateToken`], for machines that get no right to vote. Apart from it, so that a node of an earlier
-    /// release refuses it rather than giving that right.
+    /// Like [`Request::CreateToken`], for nodes that may never vote. A separate variant, so that an older node rejects
+    /// the request instead of issuing an unrestricted token.
     CreateWorkerToken {
-        /// How long it admits nodes.
+        /// How long the token is valid.
         ttl_seconds: i64,
-        /// Admit one node only.
+        /// Whether the token admits only one node.
         once: bool,
     },
-    /// All tokens.
+    /// Lists the join tokens.
     ListTokens,
-    /// End a token.
+    /// Revokes a join token.
     RevokeToken {
-        /// Which.
+        /// The token's ID.
         id: String,
     },
-    /// A kubeconfig for the administrator.
+    /// Issues an administrator kubeconfig.
     Kubeconfig {
-        /// The server to name.
+        /// Overrides the server URL.
         server: Option<String>,
     },
-    /// A kubeconfig for anybody. Apart from the administrator's, so that a node of an earlier release refuses it rather than
-    /// giving all rights.
+    /// Issues a kubeconfig for any user. A separate variant, so that an older node rejects the request instead of
+    /// issuing administrator credentials.
     KubeconfigFor {
-        /// The server to name.
+        /// Overrides the server URL.
         server: Option<String>,
-        /// User name; absent, the administrator's.
+        /// The user name. Defaults to the administrator.
         user: Option<String>,
-        /// Groups of that user.
+        /// The user's groups.
         groups: Vec<String>,
-        /// How long it is good; absent, a year.
+        /// How long the certificate is valid. Defaults to one year.
         ttl_seconds: Option<i64>,
     },
-    /// End all certificates of a user.
+    /// Revokes all client certificates of a user.
     RevokeUser {
-        /// Who.
+        /// The user name.
         user: String,
     },
-    /// End one certificate.
+    /// Revokes one client certificate.
     RevokeCertificate {
-        /// In DER.
+        /// The DER-encoded certificate.
         certificate: Vec<u8>,
     },
-    /// Put new authorities beside the old.
+    /// Starts a rotation by adding new CAs next to the old ones.
     BeginRotation,
-    /// Why the old authorities are still needed; null where they have no successors.
+    /// Returns what still depends on the old CAs, or null if no rotation is in progress.
     Rotation,
-    /// Drop the old authorities.
+    /// Finishes a rotation by removing the old CAs.
     FinishRotation {
-        /// Also where they are needed.
+        /// Remove them even if they are still in use.
         force: bool,
     },
-    /// Remove another member.
+    /// Removes another member from the cluster.
     Remove {
-        /// Its name or id.
+        /// The member's name or ID.
         node: String,
-        /// Also where it is alive.
+        /// Remove it even if it is reachable.
         force: bool,
     },
-    /// Give up this node's part.
+    /// Removes this node from the cluster.
     Leave,
-    /// Ask this node's pods to go, once.
+    /// Makes one attempt to evict this node's pods.
     Drain {
-        /// What may be lost.
+        /// Which pods may be evicted despite losing data or not being recreated.
         options: actors::membership::drain::Options,
     },
-    /// Ask the pods of another member to go, once.
+    /// Makes one attempt to evict another member's pods.
     DrainMember {
-        /// Its name.
+        /// The member's name.
         node: String,
-        /// What may be lost.
+        /// Which pods may be evicted despite losing data or not being recreated.
         options: actors::membership::drain::Options,
     },
-    /// Let pods come to a member again.
+    /// Marks a member as schedulable again.
     Uncordon {
-        /// Its name.
+        /// The member's name.
         node: String,
     },
-    /// What every member runs, and how it is.
+    /// Returns each member's version and health.
     Members,
-    /// End this process.
+    /// Stops the control process.
     Down,
-    /// The cluster's state: after the answer come its bytes, in frames, then an empty frame.
+    /// Takes a backup. The response is followed by the archive in frames, then by an empty frame.
     Backup,
-    /// Which way a connection of a pod takes.
+    /// Traces the path of a connection from a pod.
     Inspect {
-        /// The pod, as `namespace/name`.
+        /// The source pod, as `namespace/name`.
         from: String,
-        /// What it asks, and at which port.
+        /// The destination and port.
         to: String,
-        /// As `tcp`.
+        /// The protocol, such as `tcp`.
         protocol: String,
     },
-    /// One round of `mesh ping`.
+    /// Runs one round of `mesh ping`.
     Ping {
-        /// Name or id of a member.
+        /// The member's name or ID.
         node: String,
-        /// How long an answer may take.
+        /// How long to wait for a reply.
         limit_millis: u64,
     },
-    /// Take the images of an archive on this machine.
+    /// Imports the images in an archive on this machine.
     ImportImages {
-        /// The archive, absolute.
+        /// The archive's absolute path.
         path: PathBuf,
     },
-    /// The images that containers of this node can be made from.
+    /// Lists the images on this node.
     ListImages,
-    /// Forget an image.
+    /// Removes an image.
     RemoveImage {
-        /// Its name, in any form.
+        /// The image reference, short or fully qualified.
         reference: String,
     },
-    /// What `mesh check` judges.
+    /// Collects the state that `mesh check` evaluates.
     Check,
-    /// A confirmed read through the API address of each reachable member.
+    /// Performs a linearizable read through the API address of each reachable member.
     ProbeApi {
         /// Probe only this node.
         only_here: bool,
     },
-    /// Another node is to lead.
+    /// Transfers Raft leadership.
     MoveLeader {
-        /// Its name or id; absent, the voter that is furthest.
+        /// The new leader's name or ID. Defaults to the most up-to-date voter.
         node: Option<String>,
     },
-    /// Put this node's state on its disk.
+    /// Writes a snapshot to this node's disk.
     Snapshot,
-    /// The ranges that nodes' pod ranges are cut from.
+    /// Lists the cluster's pod ranges, from which each node's range is allocated.
     PodRanges,
-    /// One more of them.
+    /// Adds a pod range.
     AddPodRange {
-        /// The range.
+        /// The range to add.
         range: ipnet::IpNet,
-        /// Prefix length of a node's part.
+        /// Prefix length of each node's share.
         node_prefix: Option<u8>,
     },
-    /// The dashboard's address, with a token for it.
+    /// Returns the dashboard URL with a sign-in token.
     Ui {
-        /// The server to name.
+        /// Overrides the server URL.
         server: Option<String>,
-        /// How long the token is good.
+        /// How long the token is valid.
         ttl_seconds: i64,
     },
 }
 
-/// Answer to [`Request::Down`].
+/// The response to [`Request::Down`].
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Down {
     /// The node's name.
     pub(crate) name: String,
-    /// The process that ends now.
+    /// The ID of the process that is about to exit.
     pub(crate) pid: u32,
-    /// Where its data plane is found.
+    /// The state directory, which holds the data plane's socket.
     pub(crate) state_dir: PathBuf,
 }
 
-/// What it gets: a value, or words for the person who asked.
+/// The response to a request: a JSON value, or an error message for the user.
 pub(crate) type Answer = Result<serde_json::Value, String>;

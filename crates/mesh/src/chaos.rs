@@ -1,8 +1,9 @@
-//! Faults on purpose: what breaks a node of a test cluster, how it is kept, and how it is undone. Main type: [`Fault`].
+//! Fault injection for test clusters: applies, records and reverts each [`Fault`].
 //!
-//! What is on lies in a file beside the cluster, so that any later command can undo it. Network faults are made anew from
-//! all faults that are on, for every node, each time one comes or goes: nothing has to be remembered about them.
-//! A cut or a loss is between nodes only: the machine that runs the cluster (kubectl) still reaches a node that is cut off.
+//! Active faults are stored in a file next to the cluster, so that a later command can revert them. Whenever a fault is
+//! added or removed, the network rules of every node are rebuilt from the active faults.
+//!
+//! Network faults only affect traffic between nodes. The host, and kubectl on it, can still reach a partitioned node.
 
 mod compose;
 pub(crate) mod flags;
@@ -27,116 +28,117 @@ pub(crate) use hooks::Hooks;
 use kept::Kept;
 pub(crate) use target::{Health, Target};
 
-/// Faults that are on at once; more are a mistake of a script.
+/// Maximum number of active faults. More than this indicates a runaway script.
 const FAULTS_LIMIT: usize = 1000;
 
-/// One thing that is broken.
+/// An injected fault.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Fault {
-    /// The node that has it.
+    /// The affected node.
     pub(crate) node: String,
-    /// What it is.
+    /// The kind of fault and its parameters.
     pub(crate) kind: Kind,
-    /// Since when, in Unix seconds.
+    /// When it was injected, in Unix seconds.
     pub(crate) since: i64,
-    /// When the command that made it undoes it, in Unix seconds; absent where `mesh chaos heal` must.
+    /// When the injecting command will revert it, in Unix seconds. `None` if it lasts until `mesh chaos heal`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) until: Option<i64>,
 }
 
-/// Kinds of faults. Each has a row in [`ROWS`].
+/// The kinds of faults. Each has an entry in [`HANDLERS`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Kind {
-    /// The machine, or one program of it, ends at once.
+    /// The whole node, or one of its processes, is killed.
     Kill {
-        /// This program only.
+        /// Kill only this process.
         only: Option<Part>,
     },
-    /// Programs do not run, and do not end either.
+    /// Processes are stopped with SIGSTOP.
     Pause {
-        /// This program only; absent for every process of the node.
+        /// Stop only this process. `None` stops every process of the node.
         only: Option<Part>,
     },
-    /// Packets between nodes are lost.
+    /// All packets between nodes are dropped.
     Partition(Cut),
-    /// Some packets between nodes are lost.
+    /// Some packets between nodes are dropped.
     Loss {
-        /// Which packets.
+        /// The affected traffic.
         cut: Cut,
-        /// How many of a thousand, each way.
+        /// The loss rate in each direction, in thousandths.
         per_mille: u16,
     },
     /// Packets between nodes arrive late.
     Delay {
-        /// Which packets.
+        /// The affected traffic.
         cut: Cut,
         /// The delay in each direction, in milliseconds.
         delay_millis: u64,
     },
     /// The links between nodes have a limited rate.
     Bandwidth {
-        /// Which packets.
+        /// The affected traffic.
         cut: Cut,
         /// The rate of each direction between two nodes.
         bits_per_second: u64,
     },
     /// The node has another IP address, as after a new DHCP lease.
     Readdress,
-    /// The log's disk takes its time.
+    /// Syncs of the Raft log are slow.
     SlowDisk {
-        /// How much longer each sync takes, in milliseconds.
+        /// The delay added to each sync, in milliseconds.
         delay_millis: u64,
     },
-    /// The control process's clock is off.
+    /// The control process's clock is skewed.
     Clock {
-        /// How far ahead of the machine's, in milliseconds; behind where negative.
+        /// The offset from the host's clock in milliseconds. Negative means behind.
         ahead_millis: i64,
     },
 }
 
-/// Packets between a node and others.
+/// Selects traffic between a node and its peers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Cut {
-    /// The other nodes; empty for all.
+    /// The peers. Empty means all other nodes.
     pub(crate) from: Vec<String>,
-    /// Which way.
+    /// The direction.
     pub(crate) way: Way,
 }
 
-/// Directions, as the node sees them.
+/// A traffic direction, relative to the affected node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Way {
-    /// Both.
+    /// Inbound and outbound.
     Both,
-    /// What it would receive.
+    /// Inbound.
     In,
-    /// What it sends.
+    /// Outbound.
     Out,
 }
 
-/// What is known of a kind of fault.
+/// How to apply and revert one kind of fault.
 struct Row {
-    /// The word that names it.
+    /// The name of the subcommand.
     name: &'static str,
-    /// Whether this is it.
+    /// Returns whether this entry handles the kind.
     is: fn(&Kind) -> bool,
-    /// Makes it, beyond what [`Chaos::settle`] does from all faults.
+    /// Applies whatever [`Chaos::reconcile`] does not derive from the list of active faults.
     begin: fn(&Target, &Fault) -> Result<()>,
-    /// Undoes that.
+    /// Reverts `begin`.
     end: fn(&Target, &Fault) -> Result<()>,
 }
 
-/// The fault table.
+/// One entry per kind of fault.
 const ROWS: &[Row] = &[
-    // Power is cut: no process is left and nothing that a reboot ends. Healed by starting what does not run.
+    // Simulates power loss: removes all processes and all state that a reboot would clear. Healing starts whatever is
+    // not running.
     Row { name: "kill", is: |kind| matches!(kind, Kind::Kill { .. }), begin: power_off, end: power_on },
-    // SIGSTOP; healed by SIGCONT. Sockets stay open and nobody answers.
+    // Sends SIGSTOP, and SIGCONT to heal. Sockets stay open but nothing responds.
     Row { name: "pause", is: |kind| matches!(kind, Kind::Pause { .. }), begin: stop, end: go_on },
-    // Packet filter rules in the nodes' network namespaces; healed by making the rules of what is still on.
+    // Packet filter rules in the nodes' network namespaces. Healing rebuilds the rules from the remaining faults.
     Row { name: "partition", is: |kind| matches!(kind, Kind::Partition(_)), begin: settled, end: settled },
     Row { name: "loss", is: |kind| matches!(kind, Kind::Loss { .. }), begin: settled, end: settled },
     // A forwarder per node holds packets back; it exits when no such fault is left.
@@ -149,9 +151,10 @@ const ROWS: &[Row] = &[
         begin: |target, fault| target.readdress(&fault.node, true),
         end: |target, fault| target.readdress(&fault.node, false),
     },
-    // A file that the node reads before each sync; healed by its removal.
+    // The node reads the hooks file before each sync. Healing removes the file.
     Row { name: "slow-disk", is: |kind| matches!(kind, Kind::SlowDisk { .. }), begin: settled, end: settled },
-    // The same file, which the node looks at every half second. Of a process that starts meanwhile the clock is right.
+    // The node polls the hooks file every half second. A process that starts after the fault was injected ignores the
+    // skew.
     Row { name: "clock", is: |kind| matches!(kind, Kind::Clock { .. }), begin: settled, end: settled },
 ];
 
@@ -171,26 +174,26 @@ fn power_on(target: &Target, fault: &Fault) -> Result<()> {
 fn stop(target: &Target, fault: &Fault) -> Result<()> {
     let Kind::Pause { only } = fault.kind else { return Ok(()) };
     let reached = target.signal(&fault.node, only, Signal::SIGSTOP)?;
-    ensure!(reached > 0, "{} runs nothing to pause", fault.node);
+    ensure!(reached > 0, "{} has no running process to pause", fault.node);
     Ok(())
 }
 
 fn go_on(target: &Target, fault: &Fault) -> Result<()> {
-    // All of them: one that was never stopped does not mind.
+    // SIGCONT is harmless to a process that was not stopped, so send it to all.
     target.signal(&fault.node, None, Signal::SIGCONT).map(drop)
 }
 
 impl Kind {
     fn row(&self) -> Result<&'static Row> {
-        ROWS.iter().find(|row| (row.is)(self)).with_context(|| format!("{self:?} is in no row"))
+        ROWS.iter().find(|row| (row.is)(self)).with_context(|| format!("no handler for fault {self:?}"))
     }
 
-    /// The word that names it.
+    /// Returns the name of the subcommand.
     pub(crate) fn name(&self) -> &'static str {
         self.row().map_or("", |row| row.name)
     }
 
-    /// The packets that a network fault affects.
+    /// Returns the traffic that a network fault affects.
     fn cut(&self) -> Option<&Cut> {
         match self {
             Self::Partition(cut) | Self::Loss { cut, .. } | Self::Delay { cut, .. } | Self::Bandwidth { cut, .. } => {
@@ -200,7 +203,7 @@ impl Kind {
         }
     }
 
-    /// Other nodes that it names.
+    /// Returns the peers that a network fault names.
     fn others(&self) -> &[String] {
         self.cut().map_or(&[], |cut| &cut.from)
     }
@@ -218,7 +221,7 @@ impl fmt::Display for Kind {
             Self::Delay { cut, delay_millis } => write!(f, " of {delay_millis} ms{cut}"),
             Self::Bandwidth { cut, bits_per_second } => write!(f, " of {} kbit/s{cut}", bits_per_second / 1000),
             Self::Readdress => Ok(()),
-            Self::SlowDisk { delay_millis } => write!(f, " by {delay_millis} ms a sync"),
+            Self::SlowDisk { delay_millis } => write!(f, " by {delay_millis} ms per sync"),
             Self::Clock { ahead_millis } => {
                 let way = if *ahead_millis < 0 { "behind" } else { "ahead" };
                 write!(f, " {} s {way}", ahead_millis.unsigned_abs() as f64 / 1000.0)
@@ -229,52 +232,50 @@ impl fmt::Display for Kind {
 
 impl fmt::Display for Cut {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let others = if self.from.is_empty() { "all others".to_owned() } else { self.from.join(", ") };
+        let others = if self.from.is_empty() { "all other nodes".to_owned() } else { self.from.join(", ") };
         match self.way {
             Way::Both => write!(f, " from {others}"),
-            Way::In => write!(f, " of what comes from {others}"),
-            Way::Out => write!(f, " of what goes to {others}"),
+            Way::In => write!(f, " of traffic from {others}"),
+            Way::Out => write!(f, " of traffic to {others}"),
         }
     }
 }
 
-/// The faults of one cluster.
+/// Manages the faults of one cluster.
 pub(crate) struct Chaos {
     target: Target,
 }
 
 impl Chaos {
-    /// The faults of this cluster.
     pub(crate) fn of(target: Target) -> Self {
         Self { target }
     }
 
-    /// The cluster.
     pub(crate) fn target(&self) -> &Target {
         &self.target
     }
 
-    /// What is on.
+    /// Returns the active faults.
     ///
     /// # Errors
-    /// Where the file that tells it cannot be read.
+    /// Fails if the faults file cannot be read.
     pub(crate) fn faults(&self) -> Result<Vec<Fault>> {
         Ok(Kept::open(&self.target.folder())?.faults)
     }
 
-    /// Breaks something. The same kind on the same node takes the place of what was on.
+    /// Injects a fault. It replaces an active fault of the same kind on the same node.
     ///
     /// # Errors
-    /// Where a node is not there, or the machine refuses.
+    /// Fails if a node does not exist or the fault cannot be applied.
     pub(crate) fn begin(&self, fault: &Fault) -> Result<()> {
         let names: BTreeSet<String> = self.target.places()?.into_iter().map(|place| place.name).collect();
         for node in std::iter::once(&fault.node).chain(fault.kind.others()) {
-            ensure!(names.contains(node), "{} has no node {node:?}, only {}", self.target, join(&names));
+            ensure!(names.contains(node), "{} has no node {node:?}; its nodes are {}", self.target, join(&names));
         }
-        ensure!(!fault.kind.others().contains(&fault.node), "{} is not cut off from itself", fault.node);
+        ensure!(!fault.kind.others().contains(&fault.node), "--from must not include {} itself", fault.node);
         let mut kept = Kept::open(&self.target.folder())?;
-        ensure!(kept.faults.len() < FAULTS_LIMIT, "{FAULTS_LIMIT} faults are on: `mesh chaos heal` first");
-        // Written down first: whatever happens next, `heal` knows of it.
+        ensure!(kept.faults.len() < FAULTS_LIMIT, "{FAULTS_LIMIT} faults are already active: run `mesh chaos heal` first");
+        // Record the fault first, so that `heal` can revert it even if the next steps fail.
         kept.faults.retain(|one| !same(one, fault));
         kept.faults.push(fault.clone());
         kept.save()?;
@@ -284,24 +285,24 @@ impl Chaos {
         if fault.kind == Kind::Readdress { self.settle(&kept.faults) } else { Ok(()) }
     }
 
-    /// Undoes what is chosen; returns it.
+    /// Reverts the faults that match `chosen` and returns them.
     ///
     /// # Errors
-    /// Where the machine refuses; what could not be undone is still on.
+    /// Fails if a fault cannot be reverted. That fault stays active.
     pub(crate) fn heal(&self, chosen: impl Fn(&Fault) -> bool) -> Result<Vec<Fault>> {
         let mut kept = Kept::open(&self.target.folder())?;
         let (healed, left): (Vec<_>, Vec<_>) = kept.faults.iter().cloned().partition(chosen);
         for fault in &healed {
             (fault.kind.row()?.end)(&self.target, fault)?;
         }
-        // Also where nothing was kept: whatever a crash left is swept away.
+        // Reconcile even if no fault was recorded, to clean up after a crash.
         self.settle(&left)?;
         kept.faults = left;
         kept.save()?;
         Ok(healed)
     }
 
-    /// Makes every node's packet filter and hooks what these faults say.
+    /// Makes every node's packet filter, links and hooks match these faults.
     fn settle(&self, faults: &[Fault]) -> Result<()> {
         let places = self.target.places()?;
         for place in places.iter().filter(|place| place.namespace.exists()) {
@@ -313,7 +314,7 @@ impl Chaos {
     }
 }
 
-/// Whether one takes the other's place.
+/// Returns whether one fault replaces the other.
 pub(crate) fn same(one: &Fault, other: &Fault) -> bool {
     one.node == other.node && one.kind.name() == other.kind.name()
 }

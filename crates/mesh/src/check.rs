@@ -1,5 +1,7 @@
-//! Is it well, and if not, what helps? Main type: [`Finding`]. Facts are gathered first, by the running node ([`gather`]) or on the
-//! machine that is to become one ([`machine`]); rows judge them, one file a group, and nothing is changed.
+//! Health checks and preflight checks, with suggested fixes.
+//!
+//! State is collected first, either by the running node ([`gather`]) or from a machine that is not yet a node
+//! ([`machine`]). Tables of pure functions then turn it into one [`Finding`] per check. Checks never change anything.
 
 mod agreement;
 mod api;
@@ -19,79 +21,76 @@ use serde::Serialize;
 
 use facts::Facts;
 
-/// How something is.
+/// The outcome of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum State {
-    /// As it should be.
+    /// Healthy.
     Ok,
-    /// It works, and may not for long or not well.
+    /// Working, but degraded or at risk.
     Warn,
-    /// It does not work.
+    /// Not working.
     Fail,
 }
 
-/// What a row says.
+/// The result of evaluating a check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Verdict {
-    /// How it is.
+    /// The outcome.
     pub(crate) state: State,
-    /// In figures.
+    /// What was measured or observed.
     pub(crate) figure: String,
-    /// What helps; empty where all is well.
+    /// The suggested fix. Empty if the check passed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) remedy: String,
 }
 
-/// One line.
+/// A named check result, printed as one line.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Finding {
-    /// What was looked at.
+    /// The name of the check.
     pub(crate) name: &'static str,
     #[serde(flatten)]
     pub(crate) verdict: Verdict,
 }
 
-/// What is looked at, and how it is judged. `None` where it does not concern this node.
+/// A check on state of type `F`.
 pub(crate) struct Row<F> {
-    /// What its line is called.
+    /// The name of the check. Scripts match on it in JSON output.
     pub(crate) name: &'static str,
-    /// How it is.
+    /// Evaluates the check. Returns `None` if it does not apply to this node.
     pub(crate) judge: fn(&F) -> Option<Verdict>,
 }
 
-/// All groups of a running node, in the order of their lines.
+/// The checks for a running node, in output order.
 const GROUPS: &[&[Row<Facts>]] = &[agreement::ROWS, api::ROWS, pods::ROWS, here::ROWS];
 
-/// Every row's line about a running node.
+/// Runs all checks for a running node.
 pub(crate) fn running(facts: &Facts) -> Vec<Finding> {
     GROUPS.iter().flat_map(|rows| judge(rows, facts)).collect()
 }
 
-/// These rows' lines.
+/// Runs these checks.
 pub(crate) fn judge<F>(rows: &[Row<F>], facts: &F) -> Vec<Finding> {
     let found = rows.iter().filter_map(|row| Some(Finding { name: row.name, verdict: (row.judge)(facts)? }));
     found.collect()
 }
 
-/// All is well.
 fn ok(figure: impl Into<String>) -> Option<Verdict> {
     Some(Verdict { state: State::Ok, figure: figure.into(), remedy: String::new() })
 }
 
-/// It works still.
 fn warn(figure: impl Into<String>, remedy: impl Into<String>) -> Option<Verdict> {
     Some(Verdict { state: State::Warn, figure: figure.into(), remedy: remedy.into() })
 }
 
-/// It does not work.
 fn fail(figure: impl Into<String>, remedy: impl Into<String>) -> Option<Verdict> {
     Some(Verdict { state: State::Fail, figure: figure.into(), remedy: remedy.into() })
 }
 
-/// Judges a figure that is worse the higher it is.
+/// Grades a value for which higher is worse. `limits` holds the warning and failure thresholds.
 fn high(value: u64, limits: (u64, u64), figure: String, remedy: &str) -> Option<Verdict> {
     match value {
         value if value >= limits.1 => fail(figure, remedy),
@@ -100,7 +99,7 @@ fn high(value: u64, limits: (u64, u64), figure: String, remedy: &str) -> Option<
     }
 }
 
-/// Judges a figure that is worse the lower it is.
+/// Grades a value for which lower is worse. `limits` holds the warning and failure thresholds.
 fn low(value: u64, limits: (u64, u64), figure: String, remedy: &str) -> Option<Verdict> {
     match value {
         value if value < limits.1 => fail(figure, remedy),
@@ -109,7 +108,7 @@ fn low(value: u64, limits: (u64, u64), figure: String, remedy: &str) -> Option<V
     }
 }
 
-/// Bytes as people read them.
+/// Formats a size in MiB or GiB.
 fn bytes(bytes: u64) -> String {
     match bytes {
         0..1_073_741_824 => format!("{} MiB", bytes >> 20),

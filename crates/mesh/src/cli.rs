@@ -1,4 +1,4 @@
-//! The command line, as `mesh --help` tells it.
+//! The command line. Doc comments on these types are the `--help` text.
 
 #[cfg(test)]
 mod answers;
@@ -12,79 +12,81 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::text::Output;
 
-/// What a newcomer runs, in this order.
+/// A quick start, printed at the end of `mesh --help`.
 const FIRST_STEPS: &str = "\
 First steps:
-  mesh check           is this machine fit to be a node, and what helps if not?
-  mesh up --service    found a cluster; prints the line for the next machine, and how kubectl gets in
-  mesh status          is all well?
-  mesh dev up          or, to try it: three nodes on this machine";
+  mesh check           Check that this machine can run a node
+  mesh up --service    Create a cluster, and print how to add nodes and set up kubectl
+  mesh status          Show the cluster's health
+  mesh dev up          Or try a three-node cluster on this machine";
 
-/// A Kubernetes cluster with no masters: all machines are equal, and any of them serves the API.
+/// Mesh is a masterless Kubernetes cluster: every machine runs the same binary and serves the API.
 #[derive(Debug, Parser)]
 #[command(name = "mesh", version, propagate_version = true, after_help = FIRST_STEPS)]
 pub(crate) struct Cli {
-    /// What to log: a level, or `target=level` pairs joined by commas
+    /// Log filter: a level such as `info`, or comma-separated `target=level` pairs
     #[arg(long, global = true, env = "MESH_LOG", default_value = "", hide_default_value = true)]
     pub(crate) log: String,
-    /// What to do
+    /// The command to run
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Start this node: found a cluster, or go on where it was
+    /// Start this node. Creates a new cluster on the first run, and resumes it afterwards
     Up {
-        /// Once it is up, let systemd go on with it, now and at boot
+        /// Run the node as a systemd service, now and at boot
         #[arg(long)]
         service: bool,
-        /// How to print what the next machine and kubectl need
+        /// Output format
         #[arg(short, long, value_enum, default_value_t = Output::Table)]
         output: Output,
         #[command(flatten)]
         node: NodeArgs,
     },
-    /// Make this machine a member of a cluster, and start it
+    /// Join this machine to an existing cluster and start the node
     Join {
-        /// Control endpoint of any voter, as `mesh up` printed it
+        /// Control address of any voter, as printed by `mesh up` or `mesh token create`
         #[arg(required = true, value_name = "ADDRESS:PORT")]
         addresses: Vec<String>,
-        /// What `mesh token create` printed; other users see it until this process has begun, --token-file keeps it from them
+        /// Join token from `mesh token create`. Other local users can briefly see it in the process list; use
+        /// --token-file to avoid that
         #[arg(long, env = "MESH_TOKEN", hide_env_values = true, required_unless_present = "token_file")]
         token: Option<String>,
-        /// A file whose first line is the token, or all that `mesh token create` printed; `-` is standard input
+        /// Read the join token from the first line of this file, or from standard input with `-`. The line may be the
+        /// whole `mesh join` command
         #[arg(long, value_name = "FILE")]
         token_file: Option<PathBuf>,
-        /// Take over the name of a member that is gone for good
+        /// Replace a permanently lost member that has the same name
         #[arg(long)]
         replace: bool,
-        /// Once it is up, let systemd go on with it, now and at boot
+        /// Run the node as a systemd service, now and at boot
         #[arg(long)]
         service: bool,
-        /// How to print what the next machine and kubectl need
+        /// Output format
         #[arg(short, long, value_enum, default_value_t = Output::Table)]
         output: Output,
         #[command(flatten)]
         node: NodeArgs,
     },
-    /// Make, list and revoke join tokens
+    /// Create, list and revoke join tokens
     #[command(subcommand)]
     Token(crate::command::token::TokenCommand),
-    /// Add a range that pods of more nodes get their addresses from, and list those there are
+    /// Add and list the IP ranges from which nodes' pod CIDRs are allocated
     #[command(subcommand)]
     PodRange(crate::command::pod_range::PodRangeCommand),
-    /// Show this node, the quorum and the members
+    /// Show the status of this node and of the cluster's members
     Status {
-        /// Wait until this node is ready, at most so long
+        /// Wait up to this many seconds for the node to become ready (60 if no value is given). Exits with 1 on timeout
         #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "60")]
         wait: Option<u64>,
         #[command(flatten)]
         ask: Ask,
     },
-    /// Print a kubeconfig: for the cluster's administrator, or for anybody with fewer rights
+    /// Print a kubeconfig for the cluster administrator or for another user
     Kubeconfig {
-        /// The server to name, instead of this node's API endpoint
+        /// API server URL to write into the kubeconfig [default: this node's]
         #[arg(long, value_name = "https://HOST:PORT")]
         server: Option<String>,
         #[command(flatten)]
@@ -92,179 +94,182 @@ pub(crate) enum Command {
         #[command(flatten)]
         ask: Ask,
     },
-    /// Print an address that signs an administrator in at the dashboard
+    /// Print a URL that signs you in to the dashboard as an administrator
     Ui {
-        /// The server to name, instead of this node's API endpoint
+        /// API server URL to use in the link [default: this node's]
         #[arg(long, value_name = "https://HOST:PORT")]
         server: Option<String>,
-        /// How long it is good, ten minutes at least: 30m, 24h or 7d
+        /// How long the link is valid, such as 30m, 24h or 7d. The minimum is 10m
         #[arg(long, default_value = "8h", value_parser = crate::text::seconds)]
         ttl: i64,
         #[command(flatten)]
         ask: Ask,
     },
-    /// Search and follow what containers wrote, on all nodes, by time; those of pods that are gone included
+    /// Search and follow container logs across all nodes, including those of deleted pods
     Logs(crate::command::logs::LogsArgs),
-    /// Tell what happened, also to objects that are gone: events of the last 15 days, by when they were last seen
+    /// List events, including those of deleted objects. Events are retained for 15 days by default
     Events(crate::command::events::EventsArgs),
-    /// End certificates of a user at once, before their time: all that he has, or the one in a file
+    /// Revoke all of a user's client certificates, or those in the file given with --file
     #[command(group = clap::ArgGroup::new("which").required(true))]
     Revoke {
-        /// Name of the user, as `kubectl auth whoami` tells it; `kubernetes-admin` is that of a plain `mesh kubeconfig`
+        /// User name, as shown by `kubectl auth whoami`. A plain `mesh kubeconfig` issues certificates for
+        /// `kubernetes-admin`
         #[arg(group = "which")]
         user: Option<String>,
-        /// A kubeconfig or a certificate in PEM: only what it holds ends
+        /// Revoke only the client certificates in this kubeconfig or PEM file
         #[arg(long, value_name = "FILE", group = "which")]
         file: Option<PathBuf>,
         #[command(flatten)]
         ask: Ask,
     },
-    /// Replace the cluster's authorities and keys while it runs, in two steps: `begin`, later `finish`
+    /// Rotate the cluster's CAs and keys while it runs, in two steps: `begin`, then `finish`
     #[command(subcommand)]
     Rotate(RotateCommand),
-    /// Import, list and remove the container images of this node
+    /// Import, list and remove container images on this node
     #[command(subcommand)]
     Image(crate::command::image::ImageCommand),
-    /// Run clusters of several nodes on this machine, to try and to test: each in a network namespace of its own
+    /// Run a multi-node test cluster on this machine, with one network namespace per node
     #[command(subcommand)]
     Dev(DevCommand),
-    /// Measure the way from this node to another member: its control endpoint and its pods' endpoint
+    /// Measure latency and packet loss to another member, on both its control and pod endpoints
     Ping {
-        /// Name or id of a member, as `mesh status` shows it
+        /// Name or ID of a member, as shown by `mesh status`
         node: String,
-        /// End after so many rounds [default: at Ctrl-C]
+        /// Stop after this many rounds [default: run until Ctrl-C]
         #[arg(short, long, value_parser = clap::value_parser!(u32).range(1..))]
         count: Option<u32>,
-        /// Time between two rounds: 200ms, 5s
+        /// Time between rounds, such as 200ms or 5s
         #[arg(short, long, default_value = "1s", value_parser = crate::chaos::flags::period)]
         interval: std::time::Duration,
         #[command(flatten)]
         ask: Ask,
     },
-    /// Follow a connection of a pod through policies, Services and tunnels, and name what drops it; fails where something does
+    /// Trace a pod's connection through network policies, Services and tunnels. Exits with 1 if it would be dropped
     Inspect(crate::command::inspect::InspectArgs),
-    /// Tell what is wrong and what helps: quorum, replication, clocks, certificates, data plane, DNS, disk; fails where something does
+    /// Run health checks and suggest fixes. Exits with 1 if a check fails
     Check {
-        /// Look at this machine before it becomes a node: kernel, control groups, containerd, ports, disk, clock
+        /// Run the preflight checks for a new node instead: kernel, cgroups, containerd, ports, disk and clock
         #[arg(long)]
         pre: bool,
-        /// How to print
+        /// Output format
         #[arg(short, long, value_enum, default_value_t = Output::Table)]
         output: Output,
         #[command(flatten)]
         node: NodeArgs,
     },
-    /// Break nodes of a test cluster on purpose, and mend them
+    /// Inject faults into a test cluster, and heal them
     #[command(subcommand)]
     Chaos(crate::chaos::flags::ChaosCommand),
-    /// Stop this node: its control process and its data plane. It stays a member; its containers run on
+    /// Stop this node's control process and data plane. The node stays a member, and its containers keep running
     Down {
-        /// How to print
+        /// Output format
         #[arg(short, long, value_enum, default_value_t = Output::Table)]
         output: Output,
         #[command(flatten)]
         here: Here,
     },
-    /// Run this node's data plane: pods' tunnels, Services, DNS. `mesh up` and `mesh join` start it by themselves
+    /// Run this node's data plane: the pod network, Services and DNS. `mesh up` and `mesh join` start it automatically
     Dataplane {
         #[command(flatten)]
         here: Here,
-        /// The control process starts it, and starts it again
+        /// Set when the control process starts and supervises the data plane
         #[arg(long, hide = true)]
         by_node: bool,
-        /// Asked by the data plane that runs: whether this program has the API's socket back from it. That it knows the word is the answer
+        /// Exit successfully. A running data plane uses this to test whether this binary can take the API socket back
+        /// from it
         #[arg(long, hide = true)]
         takes_api: bool,
-        /// How pods' packets travel to other nodes; for kernels and network cards that lose those that are joined
+        /// Overlay transport mode. Change it if your kernel or NIC drops GSO packets [default: gso]
         #[arg(long = "overlay-mode", env = "MESH_OVERLAY_MODE", value_enum, value_name = "MODE")]
         packets: Option<crate::command::dataplane::Packets>,
         /// The former name of --overlay-mode
         #[arg(long = "packets", env = "MESH_PODS_PACKETS", value_enum, value_name = "MODE", hide = true)]
         legacy_packets: Option<crate::command::dataplane::Packets>,
     },
-    /// Remove a member that is gone for good: its id and key are refused for ever, its pods are freed
+    /// Remove a permanently lost member and delete its pods. Its ID and key can never be used again
     Remove {
-        /// Name or id of a member, as `mesh status` shows it
+        /// Name or ID of a member, as shown by `mesh status`
         node: String,
-        /// Also where it is alive: what runs there ends without being moved away
+        /// Remove the member even if it is reachable. Its pods are stopped without a drain
         #[arg(long)]
         force: bool,
         #[command(flatten)]
         ask: Ask,
     },
-    /// Go on alone with what this node's disk holds, after the other voters' disks are lost for good; while mesh is down here
+    /// Recover from permanent quorum loss by making this node the only voter. Stop mesh on this node first
     Recover {
-        /// Do not ask: newest writes may be lost, and the other voters are forgotten
+        /// Skip the confirmation. Recent writes may be lost, and the other voters are removed permanently
         #[arg(long)]
         yes_lose_data: bool,
         #[command(flatten)]
         ask: Ask,
     },
-    /// Move leadership to another voter
+    /// Transfer Raft leadership to another voter
     #[command(subcommand)]
     Leader(LeaderCommand),
-    /// Write this node's state to its own disk now, so that the log before it may go. For a copy elsewhere see `mesh backup`
+    /// Write a Raft snapshot to this node's disk, so that its log can be compacted. To copy the state elsewhere, use
+    /// `mesh backup`
     Snapshot {
         #[command(flatten)]
         ask: Ask,
     },
-    /// Write all that the cluster stores to a file, at one revision, while it runs; on a voter. Holds secrets in the clear
+    /// Back up the running cluster's state to a file. Run it on a voter. The file contains Secrets and keys unencrypted
     #[command(args_conflicts_with_subcommands = true)]
     Backup {
         #[command(subcommand)]
         command: Option<BackupCommand>,
-        /// The file, 0600; `-` is standard output [default: mesh-CLUSTER-REVISION.backup]
+        /// File to write, with mode 0600, or `-` for standard output [default: mesh-CLUSTER-REVISION.backup]
         #[arg(short, long, value_name = "FILE")]
         output: Option<PathBuf>,
-        /// Overwrite the file
+        /// Overwrite the file if it exists
         #[arg(long)]
         force: bool,
         #[command(flatten)]
         at: At,
     },
-    /// Bring a cluster back from a backup, as this machine alone; in an empty data directory, before `mesh up`
+    /// Restore a backup into an empty data directory, with this machine as the only member. Run `mesh up` afterwards
     Restore {
-        /// What `mesh backup` wrote
+        /// File written by `mesh backup`
         file: PathBuf,
-        /// Make new authorities: kubeconfigs, ServiceAccount tokens and join tokens from before end, also in wrong hands
+        /// Create new CAs and keys. This invalidates all existing kubeconfigs, ServiceAccount tokens and join tokens
         #[arg(long = "rotate-ca", alias = "new-authorities", overrides_with = "new_authorities")]
         new_authorities: bool,
-        /// How to print
+        /// Output format
         #[arg(short, long, value_enum, default_value_t = Output::Table)]
         output: Output,
         #[command(flatten)]
         node: NodeArgs,
     },
-    /// Move this node's pods away and give up its part in the cluster; it is forgotten for good
+    /// Drain this node and permanently remove it from the cluster
     Leave {
         #[command(flatten)]
         drain: DrainArgs,
         #[command(flatten)]
         ask: Ask,
     },
-    /// Take the cluster to a new release, a node at a time; stops at the first that does not come back. On a voter
+    /// Upgrade the cluster one node at a time, stopping if a node does not come back. Run it on a voter
     Upgrade(crate::command::upgrade::UpgradeArgs),
-    /// Remove this node from its cluster, and everything of it from this machine: pods, images, network, data. Asks first
+    /// Leave the cluster and delete this node's pods, images, network and data from the machine. Asks for confirmation
     Uninstall(crate::command::uninstall::UninstallArgs),
-    /// Print what a shell completes this command line with, e.g. `source <(mesh completion bash)`
+    /// Print a shell completion script, for example `source <(mesh completion bash)`
     Completion {
-        /// For which shell
+        /// The shell to generate the script for
         #[arg(value_enum)]
         shell: clap_complete::Shell,
     },
-    /// Write the manual's pages, for packages
+    /// Generate man pages, for packaging
     #[command(hide = true)]
     Manual {
-        /// An existing folder
+        /// An existing directory to write the pages to
         folder: PathBuf,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LeaderCommand {
-    /// Let another voter lead, before this machine is worked on
+    /// Transfer leadership to another voter, for example before maintenance on the leader
     Move {
-        /// Name or id of a voter, as `mesh status` shows it [default: the one that is furthest]
+        /// Name or ID of the new leader, as shown by `mesh status` [default: the most up-to-date voter]
         node: Option<String>,
         #[command(flatten)]
         ask: Ask,
@@ -273,19 +278,20 @@ pub(crate) enum LeaderCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RotateCommand {
-    /// Make new ones, which are trusted beside the old; nodes, pods and new kubeconfigs follow
+    /// Create new CAs and keys, and trust them alongside the old ones. Nodes, new pods and new kubeconfigs switch to
+    /// them
     Begin {
         #[command(flatten)]
         ask: Ask,
     },
-    /// Tell whether the old ones are still needed, and by whom
+    /// Show what still depends on the old CAs
     Status {
         #[command(flatten)]
         ask: Ask,
     },
-    /// Drop the old ones; refused while something is known to need them
+    /// Remove the old CAs and keys. Fails if they are known to be in use
     Finish {
-        /// Also then: what needs them ends
+        /// Remove the old CAs and keys even if they are still in use. Clients that depend on them lose access
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -293,27 +299,27 @@ pub(crate) enum RotateCommand {
     },
 }
 
-/// Whom a kubeconfig is for.
+/// The identity that a kubeconfig authenticates as.
 #[derive(Debug, Args)]
 pub(crate) struct HolderArgs {
-    /// Name of the user, who gets only what RBAC grants [default: the administrator]
+    /// User name. The user has only the permissions that RBAC grants [default: the cluster administrator]
     #[arg(long, value_name = "NAME")]
     pub(crate) user: Option<String>,
-    /// A group of the user; may be given more than once
+    /// Add the user to this group. Can be repeated
     #[arg(long = "group", value_name = "GROUP", num_args = 1.., requires = "user")]
     pub(crate) groups: Vec<String>,
-    /// How long it is good, a year at most: 90s, 30m, 24h or 7d [default: 365d]
+    /// How long the certificate is valid, such as 30m, 24h or 7d. The maximum is 365d [default: 365d]
     #[arg(long, value_parser = crate::text::seconds)]
     pub(crate) ttl: Option<i64>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
-    /// Tell whether a backup is whole and can be restored by this release, and what it is of; changes nothing
+    /// Check that a backup is intact and that this release can restore it, and print a summary
     Verify {
-        /// What `mesh backup` wrote
+        /// File written by `mesh backup`
         file: PathBuf,
-        /// How to print
+        /// Output format
         #[arg(short, long, value_enum, default_value_t = Output::Table)]
         output: Output,
     },
@@ -321,37 +327,37 @@ pub(crate) enum BackupCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DevCommand {
-    /// Start a cluster, or what of it does not run
+    /// Create a test cluster, or start its stopped nodes
     Up {
-        /// How many nodes
+        /// Number of nodes
         #[arg(long, default_value_t = 3)]
         nodes: u16,
-        /// Settings of all nodes, as `mesh up --config` reads them; they stay until others are given
+        /// Configuration file for all nodes, as for `mesh up --config`. It stays in effect until you pass another
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
-        /// Found it with IPv6 beside IPv4, for nodes, pods and Services
+        /// Create a dual-stack cluster, with IPv4 and IPv6 for nodes, pods and Services
         #[arg(long)]
         dual_stack: bool,
         #[command(flatten)]
         name: DevName,
     },
-    /// Show its nodes and their processes
+    /// Show the cluster's nodes and their processes
     Status {
         #[command(flatten)]
         name: DevName,
     },
-    /// Print a kubeconfig for its administrator
+    /// Print an administrator kubeconfig
     Kubeconfig {
-        /// Whose API endpoint to name [default: that of the first node that runs]
+        /// The node whose API endpoint to use [default: the first running node]
         node: Option<String>,
         #[command(flatten)]
         name: DevName,
     },
-    /// Kill a node as if its machine lost power
+    /// Kill a node, as in a power failure
     Kill {
-        /// As `mesh dev status` shows it
+        /// Node name, as shown by `mesh dev status`
         node: String,
-        /// Kill this process of it only
+        /// Kill only this process
         #[arg(long, value_enum)]
         only: Option<crate::dev::Part>,
         #[command(flatten)]
@@ -359,14 +365,14 @@ pub(crate) enum DevCommand {
     },
     /// Start a node that was killed
     Start {
-        /// As `mesh dev status` shows it
+        /// Node name, as shown by `mesh dev status`
         node: String,
         #[command(flatten)]
         name: DevName,
     },
-    /// Kill a cluster and remove every trace of it, whatever state it is in
+    /// Stop a cluster and delete all of its data, whatever state it is in
     Down {
-        /// All of this machine
+        /// Delete every `mesh dev` cluster on this machine
         #[arg(long)]
         all: bool,
         #[command(flatten)]
@@ -374,35 +380,35 @@ pub(crate) enum DevCommand {
     },
 }
 
-/// How a node is emptied of its pods before it leaves; the flags are those of `kubectl drain`.
+/// Drain options. They match the flags of `kubectl drain`.
 #[derive(Debug, Args)]
 pub(crate) struct DrainArgs {
-    /// Give up when pods are still here after so long: 90s, 30m, 24h or 7d [default: wait for ever]
+    /// Give up if the drain takes longer than this, such as 90s or 30m [default: no timeout]
     #[arg(long, value_parser = crate::text::seconds)]
     pub(crate) timeout: Option<i64>,
-    /// End also pods that no controller makes anew elsewhere
+    /// Also delete pods that no controller will recreate
     #[arg(long)]
     pub(crate) force: bool,
-    /// End also pods with emptyDir volumes; what they hold is lost
+    /// Also evict pods with emptyDir volumes. Their data is lost
     #[arg(long)]
     pub(crate) delete_emptydir_data: bool,
-    /// Leave at once: pods are not moved away first, and end within seconds
+    /// Skip the drain. Pods on a node that leaves are stopped within seconds
     #[arg(long, conflicts_with_all = ["timeout", "force", "delete_emptydir_data"])]
     pub(crate) no_drain: bool,
 }
 
-/// Which cluster of this machine is meant.
+/// Selects a `mesh dev` cluster and the output format.
 #[derive(Debug, Args)]
 pub(crate) struct DevName {
-    /// The cluster's name
+    /// Name of the cluster
     #[arg(long, default_value = "dev")]
     pub(crate) name: String,
-    /// How to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     pub(crate) output: Output,
 }
 
-/// Which node of this machine is meant.
+/// Selects the local node by its data directory.
 #[derive(Debug, Args)]
 pub(crate) struct At {
     /// The node's data directory
@@ -410,79 +416,80 @@ pub(crate) struct At {
     pub(crate) data_dir: PathBuf,
 }
 
-/// Which node of this machine is asked, and how its answer is printed.
+/// Selects the local node and the output format.
 #[derive(Debug, Args)]
 pub(crate) struct Ask {
-    /// How to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     pub(crate) output: Output,
     #[command(flatten)]
     pub(crate) at: At,
 }
 
-/// Where a node of this machine keeps what it has.
+/// The local node's data and state directories.
 #[derive(Debug, Args)]
 pub(crate) struct Here {
     /// The node's data directory
     #[arg(long, env = "MESH_DATA_DIR", default_value = "/var/lib/mesh")]
     pub(crate) data_dir: PathBuf,
-    /// The node's state directory
+    /// The node's runtime state directory
     #[arg(long, env = "MESH_STATE_DIR", default_value = "/run/mesh")]
     pub(crate) state_dir: PathBuf,
 }
 
-/// Settings of a node: flags over environment over file over defaults.
+/// Node settings. Flags override environment variables, which override the configuration file.
 #[derive(Debug, Default, Args)]
 pub(crate) struct NodeArgs {
-    /// Configuration file, YAML
+    /// YAML configuration file
     #[arg(long, env = "MESH_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Everything the node keeps [default: /var/lib/mesh]
+    /// Directory for the node's persistent data [default: /var/lib/mesh]
     #[arg(long)]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Folder on a disk of its own for the log [default: in the data directory]
+    /// Directory for the Raft log and snapshots, usually on a dedicated disk [default: inside the data directory]
     #[arg(long = "raft-dir", value_name = "DIR")]
     pub(crate) log_dir: Option<PathBuf>,
     /// The former name of --raft-dir
     #[arg(long = "log-dir", value_name = "DIR", hide = true)]
     pub(crate) legacy_log_dir: Option<PathBuf>,
-    /// Name of the node [default: the host's]
+    /// Node name [default: the host name]
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// Control endpoint, UDP [default: 0.0.0.0:7443]
+    /// UDP address for control traffic between nodes [default: 0.0.0.0:7443]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) listen: Option<SocketAddr>,
-    /// API endpoint, TCP [default: 0.0.0.0:6443]
+    /// TCP address for the Kubernetes API [default: 0.0.0.0:6443]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) api_listen: Option<SocketAddr>,
-    /// Pods' endpoint, UDP [default: 0.0.0.0:7444]
+    /// UDP address for pod traffic between nodes [default: 0.0.0.0:7444]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) pods_listen: Option<SocketAddr>,
-    /// What a reboot ends: network namespaces and sockets [default: /run/mesh]
+    /// Directory for runtime state, such as network namespaces and sockets [default: /run/mesh]
     #[arg(long)]
     pub(crate) state_dir: Option<PathBuf>,
-    /// Run no pods here: serve the API and keep its store; needs neither root nor containerd
+    /// Serve the API and store cluster state, but run no pods. Needs neither root nor containerd
     #[arg(long)]
     pub(crate) no_pods: bool,
-    /// containerd's socket [default: /run/containerd/containerd.sock]
+    /// Path of containerd's socket [default: /run/containerd/containerd.sock]
     #[arg(long, value_name = "PATH")]
     pub(crate) containerd_socket: Option<PathBuf>,
-    /// Address others reach this node at; once a family [default: that of the default route]
+    /// IP address that other nodes use to reach this one. Repeat it for a second IP family [default: the address of the
+    /// default route]
     #[arg(long, value_name = "IP")]
     pub(crate) advertise: Vec<IpAddr>,
-    /// Failure zone; voters are spread over zones
+    /// The node's failure zone. Voters are spread across zones
     #[arg(long)]
     pub(crate) zone: Option<String>,
-    /// Whether this node may vote: auto, prefer or never [default: auto]
+    /// Whether this node may become a voter [default: auto]
     #[arg(long, value_parser = ["auto", "prefer", "never"])]
     pub(crate) voter: Option<String>,
-    /// `external`: a cloud-controller-manager looks after this node and after load balancers
+    /// Set to `external` if a cloud-controller-manager manages this node and load balancers
     #[arg(long, value_parser = ["external"])]
     pub(crate) cloud_provider: Option<String>,
-    /// What the cloud calls this machine, as its controller wants it: `NAME://ID`
+    /// The cloud provider's ID for this machine (`spec.providerID`), as `NAME://ID`
     #[arg(long, value_name = "ID")]
     pub(crate) provider_id: Option<String>,
-    /// Let `mesh chaos` slow this node's disk and set its clock through this file; for nodes that are there to be broken
+    /// File through which `mesh chaos` injects disk delays and clock skew. For test nodes only
     #[arg(long, value_name = "FILE", hide = true)]
     pub(crate) chaos_hooks: Option<PathBuf>,
 }

@@ -1,4 +1,4 @@
-//! One file per command.
+//! The commands, one per module.
 
 pub(crate) mod backup;
 pub(crate) mod chaos;
@@ -38,7 +38,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::cli::{BackupCommand, Cli, Command};
 
-/// Carries out a command line.
+/// Runs the command.
 pub(crate) fn run(cli: Cli) -> Result<()> {
     match cli.command {
         Command::Up { service, output, node } => up::up((service, output), &node),
@@ -80,12 +80,13 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
     }
 }
 
-/// For a command that asks the running node and ends.
+/// Builds a single-threaded runtime for a short-lived command.
 fn short() -> Result<Runtime> {
     Ok(Builder::new_current_thread().enable_all().build()?)
 }
 
-/// For a process that goes on; its threads have this name, and without a number there is one a core.
+/// Builds a multi-threaded runtime for a long-running process. Its threads are called `name`, and there is one per core
+/// unless `threads` is set.
 fn long(name: &str, threads: Option<usize>) -> Result<Arc<Runtime>> {
     clock::lay_grid();
     let mut builder = Builder::new_multi_thread();

@@ -1,4 +1,5 @@
-//! Reads the settings of a node: defaults, then file, then `MESH_*` variables, then flags. Unknown fields are refused.
+//! Loads a node's settings. Defaults are overridden by the file, then by `MESH_*` variables, then by flags. Unknown
+//! fields are rejected.
 
 use std::path::Path;
 
@@ -11,13 +12,13 @@ use serde_json::{Map, Value, json};
 use crate::cli::NodeArgs;
 use crate::legacy;
 
-/// Largest configuration file, in bytes; hundreds of settings fit.
+/// Maximum size of the configuration file, in bytes.
 const FILE_LIMIT: u64 = 1 << 20;
 
-/// Longest value repeated in an error, in bytes.
+/// Maximum length of a value that is quoted in an error, in bytes.
 const SHOWN_LIMIT: usize = 200;
 
-/// The settings that this command line stands for, checked.
+/// Loads and validates the settings for this command line.
 pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
     let defaults = serde_json::to_value(Config::default())?;
     let mut figment = Figment::from(Serialized::defaults(&defaults));
@@ -26,14 +27,15 @@ pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
         known_fields(&file).with_context(|| format!("configuration file {}", path.display()))?;
         figment = figment.merge(Serialized::defaults(file));
     }
-    // Other programs name variables MESH_ too (Kubernetes itself, for a Service of that name): only settings count.
+    // Other software also sets `MESH_*` variables (Kubernetes does, for a Service named `mesh`), so read only those
+    // that name a setting.
     let current = defaults.as_object().into_iter().flatten().map(|(name, default)| (name.as_str(), default));
     let former = legacy::settings::TOP_LEVEL.iter().map(|(name, ..)| (*name, &Value::Null));
     let mut environment = json!({});
     for (name, default) in current.chain(former) {
         let variable = variable(name);
         if let Ok(text) = std::env::var(&variable) {
-            // YAML, as in the file; where a text is wanted, the text itself.
+            // Values are YAML, as in the file, except that string settings are taken literally.
             let value = if default.is_string() { Ok(Value::String(text)) } else { serde_saphyr::from_str(&text) };
             environment[name] = value.with_context(|| variable)?;
         }
@@ -59,13 +61,13 @@ fn read(path: &Path) -> Result<Value> {
     Ok(value)
 }
 
-/// Decodes the file alone, so that what it holds wrong is told with the file's name.
+/// Decodes the file on its own, so that its errors can be reported with the file's name.
 fn known_fields(file: &Value) -> Result<()> {
     let figment = Figment::from(Serialized::defaults(Config::default())).merge(Serialized::defaults(file));
     figment.extract::<Config>().map(drop).map_err(|error| words(&figment, &error))
 }
 
-/// The setting, its value, and what is wrong with it.
+/// Formats a decoding error with the setting's name and value.
 fn words(figment: &Figment, error: &figment::Error) -> anyhow::Error {
     let path = error.path.join(".");
     match figment.find_value(&path).ok().and_then(|value| serde_json::to_string(&value).ok()) {
@@ -74,7 +76,7 @@ fn words(figment: &Figment, error: &figment::Error) -> anyhow::Error {
     }
 }
 
-/// `dataDir` is `MESH_DATA_DIR`.
+/// Returns the environment variable for a setting: `dataDir` becomes `MESH_DATA_DIR`.
 fn variable(setting: &str) -> String {
     let mut name = "MESH_".to_owned();
     for letter in setting.chars() {
@@ -86,7 +88,7 @@ fn variable(setting: &str) -> String {
     name
 }
 
-/// Only the flags that were given.
+/// Returns the settings that were given as flags.
 fn flags(args: &NodeArgs) -> Result<Value> {
     let all = json!({
         "dataDir": args.data_dir,
@@ -134,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_wins_over_the_file_and_the_file_over_the_default() {
+    fn flags_override_file_and_file_overrides_defaults() {
         let args = NodeArgs { name: Some("flag".into()), ..NodeArgs::default() };
         let config = load_with("name: file\nzone: z1\nconsensus:\n  cache_bytes: 1024\n", args).unwrap();
         assert_eq!((config.name.as_str(), config.zone.as_str(), config.consensus.cache_bytes), ("flag", "z1", 1024));
@@ -142,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn errors_name_the_invalid_setting() {
         check_error("nmae: n1\n", "nmae: \"n1\": unknown field");
         check_error("listen: nowhere\n", "nowhere");
         check_error("maxVoters: 4\n", "maxVoters: 4");
@@ -154,12 +156,12 @@ mod tests {
 
     #[test]
     #[allow(clippy::result_large_err, reason = "figment's own error type")]
-    fn a_variable_of_two_words_is_a_setting_and_a_strange_one_is_nobodys() {
+    fn reads_settings_from_variables_and_ignores_unrelated_ones() {
         figment::Jail::expect_with(|jail| {
             jail.set_env("MESH_DATA_DIR", "/somewhere");
             jail.set_env("MESH_SERVICE_HOST", "10.43.0.9");
             jail.set_env("MESH_POD_RANGES", "[10.9.0.0/16]");
-            let config = load(&NodeArgs::default()).expect("good settings");
+            let config = load(&NodeArgs::default()).expect("valid settings");
             assert_eq!((config.data_dir.as_path(), config.pod_ranges.len()), (Path::new("/somewhere"), 1));
             assert_eq!(config.pod_ranges[0].to_string(), "10.9.0.0/16");
             Ok(())

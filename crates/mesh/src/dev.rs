@@ -1,8 +1,8 @@
-//! Clusters of several nodes on this machine: each node a network namespace with a containerd and a `mesh` of its own.
-//! Main type: [`Sandbox`]. For trying and testing; what a node does in it is what it does on a machine.
+//! `mesh dev`: multi-node test clusters on one machine. Each node is a network namespace with its own containerd and
+//! `mesh`, and behaves as it would on a real machine.
 //!
-//! Nothing is remembered about processes: those of a node are the ones in its network namespaces. So whatever a crash
-//! left behind is found, and removed or reused.
+//! Process IDs are not recorded: a node's processes are whichever ones are in its network namespaces. Anything left by
+//! a crash is therefore found, and removed or reused.
 
 mod containerd;
 pub(crate) mod groups;
@@ -20,43 +20,43 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use node::{Node, Part};
 
-/// Where sandboxes keep their nodes' data.
+/// The directory for the nodes' persistent data.
 const HOME: &str = "/var/lib/mesh-dev";
 
-/// Where they keep what a reboot ends.
+/// The directory for runtime state, which a reboot clears.
 const RUN: &str = "/run/mesh-dev";
 
-/// Most nodes: their addresses are from .11 on in a /24.
+/// Maximum number of nodes. Their addresses start at .11 in a /24.
 const MAX_NODES: u16 = 200;
 
-/// Longest name, so that the sockets' paths stay under the 108 bytes of `sockaddr_un`.
+/// Maximum length of a cluster name, so that socket paths fit the 108 bytes of `sockaddr_un`.
 const MAX_NAME: usize = 24;
 
-/// What a sandbox is made of; kept in its folder.
+/// A `mesh dev` cluster. Stored as `dev.json` in its directory.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct Sandbox {
-    /// Its name.
+    /// The cluster's name.
     pub(crate) name: String,
-    /// Its nodes are `node-1` to this.
+    /// The number of nodes, which are named from `node-1` upwards.
     pub(crate) nodes: u16,
-    /// Third byte of its addresses, 10.89.x.0/24.
+    /// The third byte of its subnet, 10.89.x.0/24.
     subnet: u8,
-    /// It was founded with IPv6 beside IPv4.
+    /// Whether the cluster was created with both IPv4 and IPv6.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     dual_stack: bool,
 }
 
 impl Sandbox {
-    /// The sandbox of this name, made if there is none.
+    /// Opens the sandbox with this name, creating or growing it as needed.
     pub(crate) fn make(name: &str, nodes: u16, dual_stack: bool) -> Result<Self> {
         ready_to_run(name)?;
-        ensure!((1..=MAX_NODES).contains(&nodes), "--nodes {nodes}: give 1 to {MAX_NODES}");
+        ensure!((1..=MAX_NODES).contains(&nodes), "--nodes {nodes}: expected 1 to {MAX_NODES}");
         if let Some(there) = Self::find(name)? {
-            ensure!(there.nodes <= nodes, "{name} has {} nodes: `mesh dev down --name {name}` first", there.nodes);
+            ensure!(there.nodes <= nodes, "{name} has {} nodes and cannot shrink: run `mesh dev down --name {name}` first", there.nodes);
             ensure!(
                 there.dual_stack || !dual_stack,
-                "{name} was founded without IPv6: `mesh dev down --name {name}` first"
+                "{name} was created without IPv6: run `mesh dev down --name {name}` first"
             );
             let grown = Self { nodes, ..there };
             grown.save()?;
@@ -67,11 +67,11 @@ impl Sandbox {
         Ok(sandbox)
     }
 
-    /// The sandbox of this name, which must be there.
+    /// Opens an existing sandbox.
     pub(crate) fn open(name: &str) -> Result<Self> {
         ready_to_run(name)?;
         let found = Self::find(name)?;
-        found.with_context(|| format!("there is no sandbox {name:?}: `mesh dev up --name {name}` makes one"))
+        found.with_context(|| format!("dev cluster {name:?} not found: create it with `mesh dev up --name {name}`"))
     }
 
     fn find(name: &str) -> Result<Option<Self>> {
@@ -83,7 +83,7 @@ impl Sandbox {
         }
     }
 
-    /// All sandboxes of this machine, by name.
+    /// Returns the names of all sandboxes on this machine.
     pub(crate) fn all() -> Result<Vec<String>> {
         let Ok(entries) = fs::read_dir(HOME) else { return Ok(Vec::new()) };
         let mut names: Vec<_> =
@@ -92,7 +92,7 @@ impl Sandbox {
         Ok(names)
     }
 
-    /// Whether anything is left of the sandbox of this name.
+    /// Returns whether the sandbox's directory exists, even if it is incomplete.
     pub(crate) fn is_there(name: &str) -> bool {
         Path::new(HOME).join(name).exists()
     }
@@ -103,43 +103,43 @@ impl Sandbox {
         Ok(fs::write(home.join("dev.json"), serde_json::to_vec_pretty(self)?)?)
     }
 
-    /// What lasts.
+    /// Returns the directory for persistent data.
     pub(crate) fn home(&self) -> PathBuf {
         Path::new(HOME).join(&self.name)
     }
 
-    /// What a reboot ends.
+    /// Returns the directory for runtime state.
     pub(crate) fn run(&self) -> PathBuf {
         Path::new(RUN).join(&self.name)
     }
 
-    /// All its nodes.
+    /// Returns all nodes.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = Node<'_>> + Clone {
         (1..=self.nodes).map(|number| Node { sandbox: self, number })
     }
 
-    /// The node of this name; its number will do.
+    /// Returns the node with this name or number.
     pub(crate) fn node(&self, name: &str) -> Result<Node<'_>> {
         let found = self.nodes().find(|node| node.name() == name || node.number.to_string() == name);
-        found.with_context(|| format!("{} has no node {name:?}, only node-1 to node-{}", self.name, self.nodes))
+        found.with_context(|| format!("{} has no node {name:?}; its nodes are node-1 to node-{}", self.name, self.nodes))
     }
 
-    /// Settings of all nodes, if there are any.
+    /// Returns the path of the optional configuration file that all nodes share.
     pub(crate) fn config(&self) -> PathBuf {
         self.home().join("config.yaml")
     }
 
-    /// The kubeconfig that `mesh dev up` wrote.
+    /// Returns the path of the kubeconfig that `mesh dev up` wrote.
     pub(crate) fn kubeconfig(&self) -> PathBuf {
         self.home().join("kubeconfig")
     }
 
-    /// Makes its networks, as far as they are not there.
+    /// Creates any missing network namespaces and links.
     pub(crate) fn wire(&self) -> Result<()> {
         network::wire(self)
     }
 
-    /// Removes every trace of it; returns how many processes were killed.
+    /// Removes the sandbox completely. Returns how many processes were killed.
     pub(crate) fn remove(&self) -> Result<usize> {
         let mut killed = 0;
         for node in self.nodes() {
@@ -151,21 +151,21 @@ impl Sandbox {
         }
         subnet::free(Path::new(RUN), self.subnet)?;
         for folder in [RUN, HOME] {
-            // Only the last sandbox leaves it empty.
+            // This succeeds only after the last sandbox is removed.
             let _ = fs::remove_dir(folder);
         }
         Ok(killed)
     }
 }
 
-/// Checks what every command here needs.
+/// Checks the name, root privileges and the required binaries.
 fn ready_to_run(name: &str) -> Result<()> {
     let wrong = api::names::dns1123_label(name);
     ensure!(
         wrong.is_empty() && name.len() <= MAX_NAME,
-        "--name {name:?}: give lower case letters, digits and '-', {MAX_NAME} at most"
+        "--name {name:?}: expected up to {MAX_NAME} lower case letters, digits and '-'"
     );
-    ensure!(nix::unistd::geteuid().is_root(), "mesh dev makes network namespaces: run it as root");
+    ensure!(nix::unistd::geteuid().is_root(), "mesh dev creates network namespaces: run it as root");
     let missing: Vec<_> = PROGRAMS.iter().filter(|(program, _)| !is_there(program)).collect();
     if !missing.is_empty() {
         let mut packages: Vec<_> = missing.iter().map(|(_, package)| *package).collect();
@@ -176,7 +176,7 @@ fn ready_to_run(name: &str) -> Result<()> {
     Ok(())
 }
 
-/// What is run, and the Debian package that has it.
+/// The required binaries and their Debian packages.
 const PROGRAMS: &[(&str, &str)] = &[
     ("ip", "iproute2"),
     ("nft", "nftables"),

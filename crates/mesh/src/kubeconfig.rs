@@ -1,7 +1,7 @@
-//! Asks the API as kubectl does: where and who is in a kubeconfig. Main type: [`Server`]. Spec:
+//! A minimal API client that reads its server and credentials from a kubeconfig, as kubectl does. See
 //! <https://kubernetes.io/docs/concepts/configuration/organize-cluster-access-kubeconfig/>.
 //!
-//! Left out: `proxy-url` and impersonation, which are refused by name.
+//! `proxy-url` and impersonation are not supported, and are rejected with an error that names them.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -22,23 +22,23 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-/// How long a server may take to be reached.
+/// Timeout for the TCP and TLS handshakes.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bytes of a refusal that are read.
+/// Maximum size of an error response that is read, in bytes.
 const REFUSAL_BYTES: usize = 1 << 20;
 
-/// An API server, and who asks it.
+/// An API server and the credentials for it.
 pub(crate) struct Server {
     uri: Uri,
     name: ServerName<'static>,
     tls: Arc<ClientConfig>,
     token: Option<String>,
-    /// Where objects are meant that name no namespace.
+    /// The context's default namespace.
     pub(crate) namespace: String,
 }
 
-/// The files that kubectl would read, those that are there.
+/// Returns the existing files that kubectl would read.
 pub(crate) fn files() -> Vec<PathBuf> {
     let named = std::env::var_os("KUBECONFIG").filter(|named| !named.is_empty());
     let usual = || std::env::home_dir().map(|home| home.join(".kube/config"));
@@ -47,7 +47,8 @@ pub(crate) fn files() -> Vec<PathBuf> {
     all.into_iter().filter(|file| file.is_file()).collect()
 }
 
-/// Reads files as one configuration: what the first has, counts. Files that they name are theirs.
+/// Merges kubeconfig files. The first definition wins, and relative paths are resolved against the file that contains
+/// them.
 pub(crate) fn read(files: &[PathBuf]) -> Result<Value> {
     let mut whole = json!({ "clusters": [], "users": [], "contexts": [] });
     for file in files {
@@ -66,14 +67,14 @@ pub(crate) fn read(files: &[PathBuf]) -> Result<Value> {
     Ok(whole)
 }
 
-/// One configuration as text.
+/// Parses one kubeconfig.
 pub(crate) fn parse(text: &str) -> Result<Value> {
-    let config: Value = serde_saphyr::from_str(text).map_err(|error| anyhow!("it is no kubeconfig: {error}"))?;
-    ensure!(config.is_object() || config.is_null(), "it is no kubeconfig");
+    let config: Value = serde_saphyr::from_str(text).map_err(|error| anyhow!("invalid kubeconfig: {error}"))?;
+    ensure!(config.is_object() || config.is_null(), "invalid kubeconfig: expected a mapping");
     Ok(config)
 }
 
-/// An entry whose files are told from where it stands.
+/// Resolves an entry's relative file paths against `dir`.
 fn located(mut entry: Value, folder: &Path) -> Value {
     for part in ["cluster", "user"] {
         for name in ["certificate-authority", "client-certificate", "client-key", "tokenFile"] {
@@ -86,7 +87,7 @@ fn located(mut entry: Value, folder: &Path) -> Value {
 }
 
 impl Server {
-    /// That of a context, or of the current one.
+    /// Returns the server of the given context, or of the current one.
     pub(crate) fn of(config: &Value, context: Option<&str>) -> Result<Self> {
         let context = context.or(config["current-context"].as_str()).unwrap_or_default();
         let find = |list: &str, part: &str, name: &str| -> Result<Value> {
@@ -100,13 +101,13 @@ impl Server {
             None => Value::Null,
         };
         for (part, name) in [(&cluster, "proxy-url"), (&user, "as"), (&user, "username")] {
-            ensure!(part[name].is_null(), "the kubeconfig has {name:?}, which mesh does not know");
+            ensure!(part[name].is_null(), "the kubeconfig uses {name:?}, which mesh does not support");
         }
         if let Some(exec) = user.get("exec") {
             user = credentials(exec)?;
         }
         let uri: Uri = cluster["server"].as_str().unwrap_or_default().parse().context("clusters.cluster.server")?;
-        ensure!(uri.scheme_str() == Some("https"), "clusters.cluster.server: {uri} is no https:// address");
+        ensure!(uri.scheme_str() == Some("https"), "clusters.cluster.server: {uri} is not an https:// URL");
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
         let name = cluster["tls-server-name"].as_str().unwrap_or(host).to_owned();
         let namespace = context["namespace"].as_str().filter(|name| !name.is_empty()).unwrap_or("default").to_owned();
@@ -117,7 +118,7 @@ impl Server {
         Ok(Self { tls: tls(&cluster, &user)?, name: name.try_into()?, uri, token, namespace })
     }
 
-    /// Gets a path, whose answer comes as it is made.
+    /// Sends a GET request and returns the streaming response.
     pub(crate) async fn get(&self, path: &str) -> Result<Response<Incoming>> {
         let authority = self.uri.authority().map(ToString::to_string).unwrap_or_default();
         let connecting = async {
@@ -126,9 +127,10 @@ impl Server {
             TlsConnector::from(self.tls.clone()).connect(self.name.clone(), stream).await
         };
         let connected = timeout(CONNECT_TIMEOUT, connecting).await;
-        let connected = connected.map_err(|_| anyhow!("no answer within {CONNECT_TIMEOUT:?}"));
+        let connected = connected.map_err(|_| anyhow!("no response within {CONNECT_TIMEOUT:?}"));
         let stream = connected.and_then(|connected| Ok(connected?)).with_context(|| {
-            format!("{authority} does not answer; any other node does: --context, or a kubeconfig that it makes")
+            format!("cannot connect to {authority} (every node serves the API: choose another with --context, or use \
+             its kubeconfig)")
         })?;
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         tokio::spawn(connection);
@@ -146,12 +148,12 @@ impl Server {
         let status: Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
         bail!(
             "{}",
-            status["message"].as_str().map_or_else(|| format!("{authority} answered {code}"), ToOwned::to_owned)
+            status["message"].as_str().map_or_else(|| format!("{authority} returned {code}"), ToOwned::to_owned)
         )
     }
 }
 
-/// What `<name>-data` holds, or the file that `<name>` names.
+/// Returns the contents of `<name>-data`, or of the file that `<name>` points to.
 fn bytes(of: &Value, name: &str) -> Result<Option<Vec<u8>>> {
     if let Some(data) = of[format!("{name}-data")].as_str() {
         return Ok(Some(STANDARD.decode(data.trim()).with_context(|| format!("{name}-data"))?));
@@ -161,10 +163,11 @@ fn bytes(of: &Value, name: &str) -> Result<Option<Vec<u8>>> {
 
 fn tls(cluster: &Value, user: &Value) -> Result<Arc<ClientConfig>> {
     if cluster["insecure-skip-tls-verify"] == true {
-        bail!("the kubeconfig has \"insecure-skip-tls-verify\", which mesh does not do: give it certificate-authority");
+        bail!("the kubeconfig uses \"insecure-skip-tls-verify\", which mesh does not support: set \
+         certificate-authority instead");
     }
     let authority = bytes(cluster, "certificate-authority")?;
-    let authority = authority.context("the kubeconfig names no certificate-authority for its cluster")?;
+    let authority = authority.context("the kubeconfig has no certificate-authority for its cluster")?;
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(&authority) {
         roots.add(certificate?)?;
@@ -181,7 +184,7 @@ fn tls(cluster: &Value, user: &Value) -> Result<Arc<ClientConfig>> {
     }))
 }
 
-/// Asks a program that knows who we are. Spec:
+/// Runs an exec credential plugin. See
 /// <https://kubernetes.io/docs/reference/access-authn-authz/authentication/#client-go-credential-plugins>.
 fn credentials(exec: &Value) -> Result<Value> {
     let program = exec["command"].as_str().context("users.user.exec.command is missing")?;
@@ -192,9 +195,9 @@ fn credentials(exec: &Value) -> Result<Value> {
     }
     let info = json!({ "apiVersion": exec["apiVersion"], "kind": "ExecCredential", "spec": { "interactive": false } });
     command.env("KUBERNETES_EXEC_INFO", info.to_string()).stderr(std::process::Stdio::inherit());
-    let told = command.output().with_context(|| format!("{program} cannot be run"))?;
-    ensure!(told.status.success(), "{program} gave no credentials: {}", told.status);
-    let told: Value = serde_json::from_slice(&told.stdout).with_context(|| format!("what {program} answered"))?;
+    let told = command.output().with_context(|| format!("cannot run the credential plugin {program}"))?;
+    ensure!(told.status.success(), "the credential plugin {program} failed: {}", told.status);
+    let told: Value = serde_json::from_slice(&told.stdout).with_context(|| format!("invalid output from the credential plugin {program}"))?;
     let pem = |name: &str| told["status"][name].as_str().map(|pem| STANDARD.encode(pem));
     Ok(json!({
         "token": told["status"]["token"],
@@ -208,8 +211,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_one_configuration_and_the_first_counts() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn merges_files_and_first_definition_wins() {
+        let folder = tempfile::tempdir().expect("a directory");
         let write = |name: &str, text: &str| {
             let file = folder.path().join(name);
             std::fs::write(&file, text).expect("writes");
@@ -229,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_refused_by_name() {
+    fn rejects_unsupported_fields_by_name() {
         let check = |cluster: Value, user: Value, expect: &str| {
             let config = json!({
                 "current-context": "x",
@@ -241,12 +244,12 @@ mod tests {
             assert!(told.contains(expect), "{told}");
         };
         check(json!({ "proxy-url": "http://p" }), json!({}), "proxy-url");
-        check(json!({ "server": "http://h" }), json!({}), "no https://");
+        check(json!({ "server": "http://h" }), json!({}), "not an https://");
         check(
             json!({ "server": "https://h", "insecure-skip-tls-verify": true }),
             json!({}),
             "insecure-skip-tls-verify",
         );
-        check(json!({ "server": "https://h" }), json!({ "exec": { "command": "/no/such" } }), "/no/such cannot be run");
+        check(json!({ "server": "https://h" }), json!({ "exec": { "command": "/no/such" } }), "cannot run the credential plugin /no/such");
     }
 }

@@ -1,6 +1,6 @@
-//! The `mesh` binary: reads the command line and hands over to one file per command.
+//! The `mesh` binary. Parses the command line and dispatches to one module per command.
 
-// First: its macros stand in for std's in all that follows.
+// Declared first, because its print macros replace the standard ones in all modules that follow.
 #[macro_use]
 mod out;
 
@@ -27,7 +27,7 @@ fn main() -> std::process::ExitCode {
     heap::settle();
     let cli = cli::Cli::parse();
     telemetry::install(&cli.log);
-    let written = || out::failure().map_or(Ok(()), |error| Err(anyhow::anyhow!("standard output: {error}")));
+    let written = || out::failure().map_or(Ok(()), |error| Err(anyhow::anyhow!("failed to write to standard output: {error}")));
     match command::run(cli).and_then(|()| written()) {
         Ok(()) => std::process::ExitCode::SUCCESS,
         Err(error) => {

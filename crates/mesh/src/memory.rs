@@ -1,17 +1,18 @@
-//! When a process that goes on gives memory back. Main function: [`give_back`].
+//! Returns unused memory of a long-running process to the operating system.
 
 use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-/// By then a process has started, and so often it looks whether it rests.
+/// The time allowed for startup, and the interval between idle checks.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// A runtime that was busy for less in a period rests: a busy one would soon need again what it gave back, and wait meanwhile.
+/// The runtime is idle if it was busy for less than this in one period. A busy process would only have to fault the
+/// released memory back in.
 const RESTING: Duration = Duration::from_secs(3);
 
-/// What only the start needed of the program, once; then what is free, whenever it rests.
+/// Releases the code pages that only startup needed, then trims the heap whenever the process is idle.
 pub(crate) async fn give_back() {
     sleep(PERIOD).await;
     heap::leave_program();

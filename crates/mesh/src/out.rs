@@ -1,14 +1,16 @@
-//! Standard output. A reader that has seen enough (`mesh status | head -1`) ends neither a command nor a node; any other failure
-//! to write is told in the end, with the exit code: a kubeconfig cut off by a full disk is no success.
+//! Standard output that does not panic.
+//!
+//! A closed pipe (`mesh status | head -1`) stops neither a command nor a node. Any other write error is reported at
+//! exit with a failure status, so that a kubeconfig truncated by a full disk does not look like success.
 
 use std::fmt::Arguments;
 use std::io::{ErrorKind, Write, stdout};
 use std::sync::OnceLock;
 
-/// The first failure.
+/// The first write error.
 static FAILURE: OnceLock<std::io::Error> = OnceLock::new();
 
-/// As std's, which would panic.
+/// Like `std::println!`, but records a write error instead of panicking.
 macro_rules! println {
     () => { $crate::out::write(format_args!("\n")) };
     ($($arguments:tt)*) => {{
@@ -17,23 +19,23 @@ macro_rules! println {
     }};
 }
 
-/// As std's, which would panic.
+/// Like `std::print!`, but records a write error instead of panicking.
 macro_rules! print {
     ($($arguments:tt)*) => { $crate::out::write(format_args!($($arguments)*)) };
 }
 
-/// Writes at once, so that a failure is known.
+/// Writes and flushes, so that an error is detected immediately.
 pub(crate) fn write(text: Arguments<'_>) {
     let mut out = stdout().lock();
     if let Err(error) = out.write_fmt(text).and_then(|()| out.flush())
         && error.kind() != ErrorKind::BrokenPipe
     {
-        // Only the first counts: the others follow from it.
+        // Keep only the first error, which causes the later ones.
         let _ = FAILURE.set(error);
     }
 }
 
-/// Why something could not be written, if that is so.
+/// Returns the first write error, if there was one.
 pub(crate) fn failure() -> Option<&'static std::io::Error> {
     FAILURE.get()
 }

@@ -1,5 +1,5 @@
-//! Where a node leaves something on its machine besides its data directory, written down in it: `mesh uninstall` finds all of it,
-//! whatever flags and files the node was started with. Main type: [`Places`].
+//! Records the paths that a node uses outside its data directory, so that `mesh uninstall` finds them whatever flags
+//! and configuration the node was started with.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,39 +8,39 @@ use actors::Config;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
-/// Name of the file in the data directory.
+/// The name of the record in the data directory.
 const FILE: &str = "places.json";
 
-/// What tells whether the machine passes packets on, by family.
+/// The sysctls for IPv4 and IPv6 forwarding.
 const FORWARDING: [&str; 2] = ["/proc/sys/net/ipv4/ip_forward", "/proc/sys/net/ipv6/conf/all/forwarding"];
 
-/// As the node was started last. Fields may be added; one that is missing has its default.
+/// The paths and settings of the node's last start. New fields may be added; a missing field takes its default.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Places {
-    /// Its name, after which its control groups are called.
+    /// The node's name, which also names its cgroups.
     pub(crate) name: String,
-    /// What a reboot ends.
+    /// The runtime state directory.
     pub(crate) state_dir: PathBuf,
-    /// Where its containers' logs are collected.
+    /// The directory for container logs.
     pub(crate) pod_logs: PathBuf,
-    /// Where device plugins find it.
+    /// The directory for device plugin sockets.
     pub(crate) device_plugins: PathBuf,
-    /// containerd's socket; absent where it runs no pods.
+    /// containerd's socket, or `None` if the node runs no pods.
     pub(crate) containerd: Option<PathBuf>,
-    /// Its namespace in containerd.
+    /// The node's containerd namespace.
     pub(crate) namespace: String,
-    /// Who keeps its root filesystems.
+    /// The containerd snapshotter.
     pub(crate) snapshotter: String,
-    /// Whether the machine passed packets on before it was a node.
+    /// Whether IPv4 forwarding was enabled before the machine became a node.
     pub(crate) forwarded: bool,
-    /// The same of IPv6.
+    /// Whether IPv6 forwarding was enabled before the machine became a node.
     pub(crate) forwarded_v6: bool,
 }
 
 impl Default for Places {
     fn default() -> Self {
-        // What a node was started with that wrote nothing down: all that is known is that it made the machine forward.
+        // Without a record the earlier forwarding state is unknown, so assume that it was enabled and leave it on.
         Self { forwarded: true, forwarded_v6: true, ..Self::of(&Config::default()) }
     }
 }
@@ -61,12 +61,12 @@ impl Places {
         }
     }
 
-    /// Those of the node in this data directory, if it wrote them down.
+    /// Reads the record in this data directory, if there is one.
     pub(crate) fn find(data_dir: &Path) -> Option<Self> {
         serde_json::from_slice(&fs::read(data_dir.join(FILE)).ok()?).ok()
     }
 
-    /// Reads what is to be written down of a node that is about to start.
+    /// Builds the record for a node that is about to start. Keeps the forwarding state from an earlier record.
     pub(crate) fn before(config: &Config) -> Self {
         let now = Self::of(config);
         match Self::find(&config.data_dir) {
@@ -75,7 +75,7 @@ impl Places {
         }
     }
 
-    /// Writes them down.
+    /// Writes the record, if it has changed.
     pub(crate) fn save(&self, data_dir: &Path) -> Result<()> {
         if Self::find(data_dir).as_ref() == Some(self) {
             return Ok(());
@@ -90,7 +90,8 @@ fn forwards(family: &str) -> bool {
     fs::read_to_string(family).is_ok_and(|text| text.trim() != "0")
 }
 
-/// Has the machine pass no packets on again, unless it did before, or has links that somebody else made and may need it for.
+/// Disables IP forwarding again, unless it was enabled before or other software's links may need it. Returns whether it
+/// changed anything.
 pub(crate) fn stop_forwarding(places: &Places) -> std::io::Result<bool> {
     let families = FORWARDING.into_iter().zip([places.forwarded, places.forwarded_v6]);
     let ours: Vec<&str> =
@@ -101,7 +102,8 @@ pub(crate) fn stop_forwarding(places: &Places) -> std::io::Result<bool> {
     ours.into_iter().try_for_each(|family| fs::write(family, "0")).map(|()| true)
 }
 
-/// Whether there is a link that is no hardware and leads nowhere by default: of a container engine, a virtual machine, a tunnel.
+/// Returns whether there is a virtual link other than loopback and the default route's, such as that of a container
+/// engine, VM or tunnel.
 fn others_have_links() -> bool {
     let routes = fs::read_to_string("/proc/net/route").unwrap_or_default();
     let own = |name: &str| name == "lo" || routes.lines().any(|line| line.starts_with(&format!("{name}\t00000000\t")));
@@ -114,8 +116,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_down_outlives_a_restart_with_other_flags() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn forwarding_state_survives_restart_with_other_flags() {
+        let folder = tempfile::tempdir().expect("a directory");
         let config = Config { data_dir: folder.path().into(), name: "n1".into(), ..Config::default() };
         let first = Places { forwarded: false, ..Places::before(&config) };
         first.save(folder.path()).expect("written");
@@ -126,8 +128,8 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_another_release_is_read_as_far_as_it_goes() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn reads_record_from_another_release() {
+        let folder = tempfile::tempdir().expect("a directory");
         fs::write(folder.path().join(FILE), r#"{"name": "n1", "later": 1}"#).expect("written");
         let found = Places::find(folder.path()).expect("found");
         assert_eq!((found.name.as_str(), found.namespace.as_str()), ("n1", "mesh"));

@@ -1,17 +1,17 @@
-//! Logs to standard error; standard output is for what was asked.
+//! Logging. Logs go to standard error, so that standard output carries only a command's result.
 
 use std::io::IsTerminal;
 
 use tracing_subscriber::EnvFilter;
 
-/// Levels unless said otherwise: our own news, and warnings of the libraries beneath.
+/// The default filter: `info` for Mesh's crates and `warn` for libraries.
 const DEFAULT: &str = "warn,mesh=info,actors=info,supervisor=info,kubelet_agent=info,node_api=info,apiserver=info,consensus=info,net=info,\
      store=info,wal=info,openraft=error";
 
-/// At a terminal somebody waits for what he asked for: only what is wrong comes between.
+/// The default filter on a terminal, where only problems should interrupt a command's output.
 const AT_TERMINAL: &str = "warn,openraft=error";
 
-/// Installs the log. A filter that cannot be read falls back to the default, loudly.
+/// Installs the log subscriber. An invalid filter prints a warning and falls back to the default.
 pub(crate) fn install(filter: &str) {
     let colours = std::io::stderr().is_terminal();
     let chosen = match filter {
@@ -21,13 +21,13 @@ pub(crate) fn install(filter: &str) {
     };
     let parsed = EnvFilter::try_new(chosen);
     if let Err(error) = &parsed {
-        eprintln!("warning: --log {filter:?} is not a filter ({error}); using {DEFAULT:?}");
+        eprintln!("warning: invalid --log filter {filter:?} ({error}); using {DEFAULT:?}");
     }
     let filter = parsed.unwrap_or_else(|_| EnvFilter::new(DEFAULT));
     tracing_subscriber::fmt().with_env_filter(filter).with_ansi(colours).with_writer(std::io::stderr).init();
 }
 
-/// An error and what caused it, without saying the same twice.
+/// Formats an error with its causes, skipping any cause that the text already contains.
 pub(crate) fn chain(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain().map(ToString::to_string) {

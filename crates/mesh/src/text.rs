@@ -1,4 +1,4 @@
-//! How commands read and write durations, and print their answers. Main type: [`Output`].
+//! Output formats, tables, colors and durations for the commands.
 
 use std::fmt::Display;
 use std::io::IsTerminal;
@@ -7,17 +7,17 @@ use anyhow::{Result, anyhow, bail};
 use clap::ValueEnum;
 use serde::Serialize;
 
-/// How answers are printed.
+/// The format of a command's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {
-    /// For people
+    /// Human-readable text
     Table,
-    /// For programs
+    /// Machine-readable JSON
     Json,
 }
 
 impl Output {
-    /// Prints an answer: the value to programs, the words to people.
+    /// Prints `value` as JSON or `text` as it is, depending on the format.
     pub(crate) fn tell(self, value: &(impl Serialize + ?Sized), words: impl Display) -> Result<()> {
         match self {
             Self::Json => println!("{}", printable(&serde_json::to_string_pretty(value)?)),
@@ -42,20 +42,21 @@ pub(crate) fn printable(text: &str) -> String {
     escaped
 }
 
-/// Whether standard output takes colours: a terminal does, unless its user has said no (<https://no-color.org>).
+/// Returns whether to use color: standard output is a terminal, and the user has not opted out
+/// (<https://no-color.org>).
 pub(crate) fn colours() -> bool {
     let said = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     std::io::stdout().is_terminal() && said("NO_COLOR").is_none() && said("TERM").is_none_or(|term| term != "dumb")
 }
 
-/// Words in a colour, by its number in ECMA-48.
+/// Wraps text in the ECMA-48 escape sequence for a color.
 pub(crate) fn painted(colour: u8, words: &str) -> String {
     format!("\x1b[{colour}m{words}\x1b[0m")
 }
 
-/// A duration in seconds: a number with the unit s, m, h or d.
+/// Parses a number with the unit s, m, h or d into seconds.
 pub(crate) fn seconds(text: &str) -> Result<i64> {
-    let wrong = || anyhow!("give a duration such as 90s, 30m, 24h or 7d");
+    let wrong = || anyhow!("expected a duration such as 90s, 30m, 24h or 7d");
     let unit = match text.chars().last() {
         Some('s') => 1,
         Some('m') => 60,
@@ -67,7 +68,7 @@ pub(crate) fn seconds(text: &str) -> Result<i64> {
     number.checked_mul(unit).filter(|seconds| *seconds > 0).ok_or_else(wrong)
 }
 
-/// Seconds as kubectl prints an age.
+/// Formats seconds as kubectl prints an age.
 pub(crate) fn age(seconds: i64) -> String {
     match seconds.max(0) {
         s @ 0..120 => format!("{s}s"),
@@ -77,11 +78,11 @@ pub(crate) fn age(seconds: i64) -> String {
     }
 }
 
-/// Least room that a last column is given before its words go on in the next line.
+/// Minimum width for wrapping the last column. With less space, it is not wrapped.
 const LAST_COLUMN: usize = 30;
 
-/// Columns as kubectl prints them: as wide as their widest cell, three spaces apart. On a terminal that is too narrow the last
-/// one goes on below itself; a pipe gets each row as one line.
+/// Formats a table as kubectl does, with columns as wide as their widest cell and three spaces apart. On a narrow
+/// terminal the last column wraps; in a pipe each row stays on one line.
 pub(crate) fn table(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let terminal = terminal_size::terminal_size_of(std::io::stdout());
     laid_out(header, rows, terminal.map(|(width, _)| usize::from(width.0)))
@@ -107,7 +108,7 @@ fn laid_out(header: &[&str], rows: impl Iterator<Item = Vec<String>>, limit: Opt
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// Words in lines of this width; a longer word stays whole, so that it can be copied.
+/// Wraps text to this width. A longer word is not split, so that it can be copied.
 fn folded(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split(' ') {
@@ -128,7 +129,7 @@ mod tests {
     use super::{laid_out, printable, seconds};
 
     #[test]
-    fn a_narrow_terminal_folds_the_last_column_and_a_pipe_does_not() {
+    fn wraps_last_column_only_on_narrow_terminal() {
         let words = "one two three four five six seven eight nine";
         let rows = || [vec!["a".to_owned(), words.to_owned()]].into_iter();
         assert_eq!(laid_out(&["X", "Y"], rows(), None), format!("X   Y\na   {words}"));
@@ -136,11 +137,11 @@ mod tests {
             laid_out(&["X", "Y"], rows(), Some(36)),
             "X   Y\na   one two three four five six\n    seven eight nine"
         );
-        assert_eq!(laid_out(&["X", "Y"], rows(), Some(20)), format!("X   Y\na   {words}"), "too narrow to help");
+        assert_eq!(laid_out(&["X", "Y"], rows(), Some(20)), format!("X   Y\na   {words}"), "too narrow to wrap");
     }
 
     #[test]
-    fn durations_are_read_and_nonsense_is_refused() {
+    fn parses_durations_and_rejects_invalid_input() {
         let read = |text| seconds(text).ok();
         assert_eq!([read("90s"), read("30m"), read("24h"), read("7d")], [90, 1800, 86_400, 604_800].map(Some));
         for wrong in ["", "7", "h", "-1h", "0s", "1w", "1.5h", "99999999999999999d"] {

@@ -1,8 +1,9 @@
-//! Policies of administrators as they are compiled: what they decide before NetworkPolicies, and what after. Main type: [`ClusterPolicy`].
-//! Spec: <https://network-policy-api.sigs.k8s.io/>.
+//! Parses cluster-wide network policies, which are evaluated before or after NetworkPolicies. See
+//! <https://network-policy-api.sigs.k8s.io/>.
 //!
-//! ClusterNetworkPolicy and the older AdminNetworkPolicy and BaselineAdminNetworkPolicy come to the same. A field that is not known fails
-//! closed, as their specification asks: it accepts nobody, and denies everybody. Left out: names of domains as peers.
+//! ClusterNetworkPolicy and the older AdminNetworkPolicy and BaselineAdminNetworkPolicy share one representation.
+//! Unknown fields fail closed, as the specification requires: they accept nothing and deny everything. Domain name
+//! peers are not supported.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -16,33 +17,34 @@ use super::pod::{Pod, labels};
 use super::policy::{Other, Port, Rule, Set, selector};
 use super::rule::{Action, Ports, Protocol, Ruled};
 
-/// Their API group: users define its kinds.
+/// The API group. Users install its CRDs.
 pub const GROUP: &str = "policy.networking.k8s.io";
 
-/// The one BaselineAdminNetworkPolicy comes after all that say their place, which is 1,000 at most.
+/// The priority of the single BaselineAdminNetworkPolicy. It comes after all explicit priorities, which are at most
+/// 1,000.
 const LAST: i64 = 1_001;
 
-/// When a policy is asked.
+/// When a policy is evaluated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tier {
-    /// Before NetworkPolicies, which cannot change what it says.
+    /// Before NetworkPolicies, which cannot override it.
     Admin,
-    /// Where no NetworkPolicy is about a pod.
+    /// If no NetworkPolicy selects the pod.
     Baseline,
 }
 
-/// See the file's head.
+/// A parsed cluster-wide policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterPolicy {
     pub(crate) tier: Tier,
-    /// The lowest comes first.
+    /// Lower values are evaluated first.
     pub(crate) priority: i64,
     pub(crate) subject: Set,
     pub(crate) ingress: Vec<Ruling>,
     pub(crate) egress: Vec<Ruling>,
 }
 
-/// One of its rules. The first that means a connection decides.
+/// One rule of a policy. The first matching rule decides.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Ruling {
     pub(crate) name: String,
@@ -50,21 +52,21 @@ pub(crate) struct Ruling {
     pub(crate) rule: Rule,
 }
 
-/// What of a policy nodes are told; `None` for other kinds of the group.
+/// Returns the part of a policy that is sent to nodes, or `None` for other kinds in the group.
 #[must_use]
 pub fn told(object: &Value) -> Option<Value> {
     ClusterPolicy::read(object)?;
     Some(json!({ "kind": meta::kind(object), "metadata": { "name": meta::name(object) }, "spec": object["spec"] }))
 }
 
-/// Whether it means nodes by their labels.
+/// Returns whether the policy has a `nodes` peer.
 #[must_use]
 pub fn names_nodes(policy: &Value) -> bool {
     let peers = items(policy, "/spec/egress").iter().flat_map(|rule| items(rule, "/to"));
     peers.into_iter().any(|peer| peer.get("nodes").is_some())
 }
 
-/// Puts the addresses of nodes in place of their labels, so that who compiles it need not know nodes.
+/// Replaces node selectors with the nodes' addresses, so that the compiler does not need Node objects.
 pub fn resolve_nodes(policy: &mut Value, nodes: &[Value]) {
     let rules = policy.pointer_mut("/spec/egress").and_then(Value::as_array_mut).into_iter().flatten();
     let peers = rules.filter_map(|rule| rule.get_mut("to")?.as_array_mut()).flatten();
@@ -80,7 +82,7 @@ pub fn resolve_nodes(policy: &mut Value, nodes: &[Value]) {
 }
 
 impl ClusterPolicy {
-    /// `None` for other kinds.
+    /// Parses a policy. Returns `None` for other kinds.
     #[must_use]
     pub fn read(object: &Value) -> Option<Self> {
         let spec = object.get("spec").unwrap_or(&Value::Null);
@@ -103,13 +105,13 @@ impl ClusterPolicy {
         })
     }
 
-    /// Whether it is about a pod in a namespace with these labels.
+    /// Returns whether the policy selects a pod in a namespace with these labels.
     pub(crate) fn selects(&self, namespace: &[(String, String)], pod: &Pod) -> bool {
         matches!(&self.subject, Set::Among(namespaces, pods) if namespaces.matches(namespace) && pods.matches(&pod.labels))
     }
 }
 
-/// `namespaces`, or `pods` in such.
+/// Parses a `namespaces` or `pods` peer.
 fn pods(peer: &Value) -> Option<Set> {
     let part = |of: &Value, name: &str| of.get(name).map_or_else(Labels::everything, selector);
     if let Some(namespaces) = peer.get("namespaces") {
@@ -129,7 +131,7 @@ impl Ruling {
             _ => None,
         };
         let found: Vec<Option<Vec<Other>>> = items(rule, peers).iter().map(others).collect();
-        // The older kinds have `ports`.
+        // The older kinds use `ports`.
         let ports: Vec<Option<Vec<Port>>> =
             ["/protocols", "/ports"].iter().flat_map(|list| items(rule, list)).map(ports).collect();
         let is_known = found.iter().all(Option::is_some) && ports.iter().all(Option::is_some);

@@ -1,12 +1,12 @@
-//! Policies of administrators over the nine pods of [`super::tests`], as upstream's conformance tests have them: order of tiers, priorities
-//! and rules, what passes on, and what is not known.
+//! Tests cluster-wide policies on the nine pods of [`super::tests`], following the upstream conformance tests: the
+//! order of tiers, priorities and rules, the Pass action, and unknown fields.
 
 use serde_json::{Value, json};
 
 use super::cluster::{names_nodes, resolve_nodes};
 use super::tests::{ALL, World};
 
-/// A policy about the pods of `x`.
+/// Builds a policy for the pods in namespace `x`.
 fn policy(tier: &str, priority: u32, direction: &str, rules: &[Value]) -> Value {
     let subject = json!({ "namespaces": { "matchLabels": { "ns": "x" } } });
     let spec = json!({ "tier": tier, "priority": priority, "subject": subject, direction: rules });
@@ -21,7 +21,7 @@ fn from(action: &str, namespace: &str) -> Value {
     json!({ "action": action, "from": of(namespace) })
 }
 
-/// Who reaches `x/a` under these policies, and those of its namespace.
+/// Checks which pods reach `x/a` under these cluster-wide and namespace policies.
 fn reached(cluster: &[Value], own: &[Value], port: &str, expect: &str) {
     let mut world = World::new();
     world.policies(own);
@@ -30,7 +30,7 @@ fn reached(cluster: &[Value], own: &[Value], port: &str, expect: &str) {
 }
 
 #[test]
-fn the_first_rule_decides_by_priority_then_by_place() {
+fn first_match_wins_by_priority_then_rule_order() {
     let admin = |priority, rules: &[Value]| policy("Admin", priority, "ingress", rules);
     reached(&[admin(1, &[from("Deny", "y")])], &[], "TCP 80", "xb xc za zb zc");
     reached(&[admin(1, &[from("Accept", "y"), from("Deny", "y")])], &[], "UDP 53", ALL);
@@ -40,7 +40,7 @@ fn the_first_rule_decides_by_priority_then_by_place() {
 }
 
 #[test]
-fn tiers_are_asked_one_after_the_other() {
+fn tiers_are_evaluated_in_order() {
     let isolated = json!({ "podSelector": {}, "ingress": [{ "from": [{ "podSelector": {} }] }] });
     let all = |action| json!({ "action": action, "from": [{ "namespaces": {} }] });
     let baseline = policy("Baseline", 0, "ingress", &[from("Accept", "z"), all("Deny")]);
@@ -52,7 +52,7 @@ fn tiers_are_asked_one_after_the_other() {
 }
 
 #[test]
-fn rules_of_one_direction_leave_the_other_alone() {
+fn rules_affect_only_their_direction() {
     let mut world = World::new();
     let to =
         json!({ "action": "Deny", "to": of("z"), "protocols": [{ "tcp": { "destinationPort": { "number": 80 } } }] });
@@ -62,7 +62,7 @@ fn rules_of_one_direction_leave_the_other_alone() {
 }
 
 #[test]
-fn ports_have_the_forms_of_all_versions() {
+fn parses_port_forms_of_all_versions() {
     for (ports, port, denied) in [
         (
             json!({ "protocols": [{ "tcp": { "destinationPort": { "range": { "start": 70, "end": 90 } } } }] }),
@@ -83,7 +83,7 @@ fn ports_have_the_forms_of_all_versions() {
 }
 
 #[test]
-fn the_older_kinds_come_to_the_same() {
+fn older_kinds_are_equivalent() {
     let spec =
         |rules: &[Value]| json!({ "priority": 5, "subject": { "pods": { "podSelector": {} } }, "ingress": rules });
     let admin = json!({ "kind": "AdminNetworkPolicy", "spec": spec(&[from("Allow", "y"), from("Pass", "z")]) });
@@ -93,7 +93,7 @@ fn the_older_kinds_come_to_the_same() {
 }
 
 #[test]
-fn what_is_not_known_fails_closed() {
+fn unknown_fields_fail_closed() {
     let strange = |action: &str| json!({ "action": action, "from": [{ "galaxies": {} }] });
     reached(&[policy("Admin", 1, "ingress", &[strange("Accept"), from("Deny", "y")])], &[], "TCP 80", "xb xc za zb zc");
     for action in ["Deny", "Pass", "Ponder"] {
@@ -102,7 +102,7 @@ fn what_is_not_known_fails_closed() {
 }
 
 #[test]
-fn nodes_become_addresses_before_a_policy_is_told() {
+fn node_selectors_resolve_to_addresses() {
     let to = json!({ "action": "Deny", "to": [{ "nodes": { "matchLabels": { "disk": "ssd" } } }] });
     let mut policy = policy("Admin", 1, "egress", &[to]);
     assert!(names_nodes(&policy));

@@ -1,7 +1,8 @@
-//! Keeps the rules of a node's pods, and who is in which set, equal to policies, pods and namespaces. Main type: [`Compiler`].
+//! Incrementally derives the rules of a node's pods and the set memberships from policies, pods and namespaces.
 //!
-//! A change marks what it may concern; [`Compiler::changes`] looks at the marked ones only. While there is no policy, nothing is told;
-//! as soon as there is one, every pod of the node has [`Rules`], if only to say that it has none: packets of others are dropped.
+//! A change marks the pods that it may affect, and [`Compiler::changes`] recomputes only those. Nothing is emitted
+//! while there are no policies. Once there is one, every local pod gets [`Rules`], even empty ones, because the data
+//! plane drops the packets of pods without rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -18,39 +19,39 @@ use super::rule::{Member, Rules};
 /// Namespace and name.
 pub type Key = (String, String);
 
-/// Bytes of a set's hash that name it: nobody finds two selectors of one name.
+/// Bytes of a set's hash used as its ID, enough to make collisions infeasible.
 const ID_BYTES: usize = 12;
 
-/// What a change is about.
+/// The kind of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum About {
-    /// The [`Rules`] of a pod of this node; those of nobody (an empty key) say that there are policies.
+    /// The [`Rules`] of a local pod. Rules with an empty key indicate that policies exist.
     Rules,
-    /// A [`Member`] of sets.
+    /// A pod's set memberships ([`Member`]).
     Member,
 }
 
-/// Something to tell the data plane.
+/// An update for the data plane.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// What it is about.
+    /// The kind of change.
     pub about: About,
-    /// Which pod.
+    /// The pod.
     pub pod: Key,
-    /// As it is now, JSON; `None` where there is none any more.
+    /// The new value as JSON, or `None` if it was removed.
     pub json: Option<Vec<u8>>,
 }
 
-/// See the file's head.
+/// The incremental policy compiler for one node.
 #[derive(Debug, Default)]
 pub struct Compiler {
     policies: BTreeMap<Key, Policy>,
-    /// Those of administrators, by any names that order them.
+    /// Cluster-wide policies, by a name that also breaks priority ties.
     cluster: BTreeMap<String, ClusterPolicy>,
     /// Labels of the namespaces.
     namespaces: BTreeMap<String, Vec<(String, String)>>,
     pods: BTreeMap<Key, Pod>,
-    /// Sets that rules name, and how many pods' do.
+    /// The sets that rules refer to, each with the number of pods whose rules use it.
     sets: BTreeMap<String, (Set, usize)>,
     rules: BTreeMap<Key, (Rules, BTreeSet<String>)>,
     members: BTreeMap<Key, Member>,
@@ -67,7 +68,7 @@ impl Set {
 }
 
 impl Compiler {
-    /// A policy as it is now; `None` where it is gone.
+    /// Sets a NetworkPolicy, or removes it with `None`.
     pub fn set_policy(&mut self, key: Key, policy: Option<&Value>) {
         let were_any = self.has_policies();
         let namespace = key.0.clone();
@@ -78,7 +79,7 @@ impl Compiler {
         self.mark(were_any, Some(&namespace));
     }
 
-    /// A policy of administrators as it is now; `None` where it is gone.
+    /// Sets a cluster-wide policy, or removes it with `None`.
     pub fn set_cluster_policy(&mut self, name: &str, policy: Option<&Value>) {
         let were_any = self.has_policies();
         if replace(&mut self.cluster, name.to_owned(), policy.and_then(ClusterPolicy::read)) {
@@ -86,7 +87,8 @@ impl Compiler {
         }
     }
 
-    /// Pods of one namespace, or of all, may have other rules; all have where the first policy came or the last one went.
+    /// Marks the rules of one namespace's pods, or of all pods, as stale. All are stale if the first policy was added
+    /// or the last one removed.
     fn mark(&mut self, were_any: bool, namespace: Option<&str>) {
         let news = were_any != self.has_policies();
         let namespace = namespace.filter(|_| !news);
@@ -102,12 +104,12 @@ impl Compiler {
         !self.policies.is_empty() || !self.cluster.is_empty()
     }
 
-    /// A namespace as it is now; `None` where it is gone.
+    /// Sets a namespace, or removes it with `None`.
     pub fn set_namespace(&mut self, name: &str, namespace: Option<&Value>) {
         if replace(&mut self.namespaces, name.to_owned(), namespace.map(labels)) {
             let within = self.pods.range((name.to_owned(), String::new())..).take_while(|(key, _)| key.0 == name);
             for (key, pod) in within {
-                // Administrators choose pods by their namespaces, too.
+                // Cluster-wide policies also select pods by namespace labels.
                 if pod.is_local && !self.cluster.is_empty() {
                     self.stale_rules.insert(key.clone());
                 }
@@ -116,7 +118,7 @@ impl Compiler {
         }
     }
 
-    /// A pod as it is now; `None` where it is gone.
+    /// Sets a pod, or removes it with `None`.
     pub fn set_pod(&mut self, key: Key, pod: Option<Pod>) {
         let was_local = self.pods.get(&key).is_some_and(|pod| pod.is_local);
         let is_local = pod.as_ref().is_some_and(|pod| pod.is_local);
@@ -128,8 +130,10 @@ impl Compiler {
         }
     }
 
-    /// Everything that changed since the last call, to be told in this order. Who is in a set comes before the rules that name it; that
-    /// there are policies comes after the rules of all pods, and that there are none comes before.
+    /// Returns all changes since the last call, in the order in which they must be applied.
+    ///
+    /// Set members come before the rules that refer to them. The marker that policies exist is added after the rules of
+    /// all pods, and removed before them.
     pub fn changes(&mut self) -> Vec<Change> {
         let mut rules: Vec<_> =
             take(&mut self.stale_rules).into_iter().filter_map(|key| self.tell_rules(key)).collect();
@@ -163,7 +167,7 @@ impl Compiler {
         change
     }
 
-    /// The rules of all policies that select a pod, together.
+    /// Combines the rules of all policies that select a pod.
     fn rules_of(&self, namespace: &str, pod: &Pod, sets: &mut Vec<Set>) -> Rules {
         let policies = self.policies.range((namespace.to_owned(), String::new())..);
         let policies = policies.take_while(|(key, _)| key.0 == namespace).map(|(_, policy)| policy);
@@ -190,7 +194,7 @@ impl Compiler {
         rules
     }
 
-    /// Takes note of a set that was not named before: who is in it has to be told.
+    /// Registers a newly referenced set and marks its members as stale.
     fn note(&mut self, set: Set) {
         let id = set.id();
         if !self.sets.contains_key(&id) {
@@ -201,7 +205,7 @@ impl Compiler {
         }
     }
 
-    /// Counts who names which set; one that nobody names any more is forgotten.
+    /// Updates the sets' reference counts and drops unreferenced sets.
     fn count(&mut self, uses: &BTreeSet<String>, before: Option<&BTreeSet<String>>) {
         let nothing = BTreeSet::new();
         let before = before.unwrap_or(&nothing);
@@ -256,7 +260,7 @@ impl Compiler {
     }
 }
 
-/// In the order in which they are asked. Of two of one priority the first by name is.
+/// Returns the policies in evaluation order: by priority, then by name.
 pub(crate) fn ordered(policies: &BTreeMap<String, ClusterPolicy>) -> Vec<(&String, &ClusterPolicy)> {
     let mut ordered: Vec<_> = policies.iter().collect();
     ordered.sort_by_key(|(name, policy)| (policy.priority, *name));
@@ -264,11 +268,11 @@ pub(crate) fn ordered(policies: &BTreeMap<String, ClusterPolicy>) -> Vec<(&Strin
 }
 
 fn change(about: About, key: &Key, now: Option<&impl Serialize>) -> Change {
-    // Maps with keys of text and numbers: this cannot fail.
+    // Serialization cannot fail, because all map keys are strings or numbers.
     Change { about, pod: key.clone(), json: now.and_then(|now| serde_json::to_vec(now).ok()) }
 }
 
-/// Whether this changed anything.
+/// Inserts or removes a value. Returns whether anything changed.
 fn replace<K: Ord, V: PartialEq>(all: &mut BTreeMap<K, V>, key: K, value: Option<V>) -> bool {
     match value {
         Some(value) if all.get(&key) == Some(&value) => false,

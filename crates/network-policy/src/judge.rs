@@ -1,4 +1,4 @@
-//! What policies say of one connection, and which of them say it: for people who look for what drops it. Main function: [`judge`].
+//! Evaluates one connection against the policies and reports which ones decide it, for troubleshooting.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,12 +9,12 @@ use super::pod::Pod;
 use super::policy::{Other, Policy, Port, Rule, Set};
 use super::rule::{Action, Ports, Protocol};
 
-/// Which way a connection goes, as the pod that is judged sees it.
+/// The direction of a connection, from the evaluated pod's point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// Somebody connects to it.
+    /// A connection to the pod.
     Ingress,
-    /// It connects to somebody.
+    /// A connection from the pod.
     Egress,
 }
 
@@ -24,27 +24,27 @@ pub type Labels<'a> = &'a [(String, String)];
 /// The other side of a connection.
 #[derive(Clone, Copy, Debug)]
 pub struct End<'a> {
-    /// Its address in the pod network.
+    /// The peer's address in the pod network.
     pub address: IpAddr,
-    /// The pod that has it, with its namespace and that one's labels.
+    /// The peer's namespace, namespace labels and pod, if it is a pod.
     pub pod: Option<(&'a str, Labels<'a>, &'a Pod)>,
 }
 
-/// What policies say.
+/// The result of evaluating a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Judgement {
-    /// None is about this pod and this direction.
+    /// No policy selects the pod in this direction.
     Open,
-    /// These let it pass.
+    /// These policies allow it.
     Passes(Vec<String>),
-    /// None of these lets it pass.
+    /// These policies isolate the pod, and none allows the connection.
     Dropped(Vec<String>),
-    /// An administrator's rule drops it.
+    /// This cluster-wide rule denies it.
     Denied(String),
 }
 
-/// Judges a connection from or to a pod, whose namespace has these labels: by administrators' policies, then by those of its namespace,
-/// then by administrators' again.
+/// Evaluates a connection to or from a pod: first the admin tier, then the namespace's NetworkPolicies, then the
+/// baseline tier.
 pub fn judge_all<'a>(
     cluster: &BTreeMap<String, ClusterPolicy>,
     policies: impl Iterator<Item = (&'a str, &'a Policy)>,
@@ -75,7 +75,7 @@ pub fn judge_all<'a>(
     })
 }
 
-/// Judges it by the policies of its namespace.
+/// Evaluates a connection against the namespace's NetworkPolicies.
 fn judge<'a>(
     policies: impl Iterator<Item = (&'a str, &'a Policy)>,
     pod: &Pod,

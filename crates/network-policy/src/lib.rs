@@ -1,9 +1,8 @@
-//! Who may talk to whom, for the pods of one node: from NetworkPolicies, pods and namespaces to rules, and to the sets of
-//! addresses that the rules name. Pure. Main type: [`Compiler`]. Spec:
-//! <https://kubernetes.io/docs/concepts/services-networking/network-policies/>.
+//! Compiles NetworkPolicies, pods and namespaces into rules for one node's pods, and into the address sets that those
+//! rules refer to. Does no I/O. See <https://kubernetes.io/docs/concepts/services-networking/network-policies/>.
 //!
-//! A node compiles what concerns its own pods. Rules name sets, never addresses of pods: a pod that comes or goes changes its own
-//! [`Member`] and no rule, and a policy changes the rules of the pods that it selects.
+//! Each node compiles the rules for its own pods. Rules refer to sets and never to pod addresses. Adding or removing a
+//! pod therefore changes only its own [`Member`], and a policy changes only the rules of the pods that it selects.
 
 pub mod cluster;
 #[cfg(test)]

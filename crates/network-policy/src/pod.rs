@@ -1,4 +1,4 @@
-//! What policies ask of a pod. Main type: [`Pod`].
+//! The pod fields that policies use.
 
 use std::net::IpAddr;
 
@@ -8,32 +8,33 @@ use serde_json::Value;
 
 use super::rule::Protocol;
 
-/// A pod that has addresses of its own.
+/// A pod with its own IP addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pod {
     /// Its labels, sorted.
     pub labels: Vec<(String, String)>,
     /// Its addresses.
     pub addresses: Vec<IpAddr>,
-    /// Its ports that have names.
+    /// Its named ports.
     pub ports: Vec<NamedPort>,
-    /// Whether it runs on the node that this is compiled for.
+    /// Whether it runs on the node that is compiling the rules.
     pub is_local: bool,
 }
 
-/// A port that has a name.
+/// A named container port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedPort {
     /// The name.
     pub name: String,
-    /// How it is spoken to.
+    /// The transport protocol.
     pub protocol: Protocol,
-    /// Its number.
+    /// The port number.
     pub number: u16,
 }
 
 impl Pod {
-    /// `None` for one that policies do not concern: on the node's own network, or ended, when its address may be another's.
+    /// Parses a pod. Returns `None` for a host-network pod, and for a terminated pod, whose address may have been
+    /// reused.
     pub fn read(pod: &Value) -> Option<Self> {
         let is_over = ["Succeeded", "Failed"].contains(&text(pod, "/status/phase"));
         if is_over || is_true(pod, "/spec/hostNetwork") {
@@ -50,7 +51,7 @@ impl Pod {
         })
     }
 
-    /// The numbers of the ports that it calls so.
+    /// Returns the numbers of the pod's ports with this name and protocol.
     pub(crate) fn ports_named(&self, protocol: Protocol, name: &str) -> impl Iterator<Item = u16> {
         self.ports.iter().filter(move |port| port.protocol == protocol && port.name == name).map(|port| port.number)
     }
@@ -68,7 +69,7 @@ impl NamedPort {
     }
 }
 
-/// An object's labels, sorted as the JSON is.
+/// Returns an object's labels, sorted.
 pub(crate) fn labels(object: &Value) -> Vec<(String, String)> {
     let mut labels: Vec<_> = meta::labels(object).map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     labels.sort();

@@ -1,4 +1,4 @@
-//! NetworkPolicies as they are compiled. Main type: [`Policy`]. What the API would have refused lets nobody through.
+//! Parses NetworkPolicies. Anything that the API would have rejected allows no traffic.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,22 +11,22 @@ use serde_json::Value;
 use super::pod::Pod;
 use super::rule::{Allowed, Peer, Ports, Protocol};
 
-/// One policy.
+/// A parsed NetworkPolicy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// Which pods of its namespace it isolates.
+    /// The pods that it isolates in its namespace.
     pub(crate) pods: Labels,
-    /// Who may connect to them; `None` where it says nothing about that.
+    /// The ingress rules, or `None` if the policy does not cover ingress.
     pub(crate) ingress: Option<Vec<Rule>>,
-    /// To whom they may connect; `None` where it says nothing about that.
+    /// The egress rules, or `None` if the policy does not cover egress.
     pub(crate) egress: Option<Vec<Rule>>,
 }
 
-/// One of its rules: any of the peers on any of the ports.
+/// A rule that matches any of its peers on any of its ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rule {
     pub(crate) peers: Vec<Other>,
-    /// `None`: any.
+    /// `None` matches all ports.
     pub(crate) ports: Option<Vec<Port>>,
 }
 
@@ -43,14 +43,14 @@ pub(crate) enum Port {
     Named(Protocol, String),
 }
 
-/// Pods or ports that rules name; its text names it.
+/// A set of pods or named ports that rules refer to. Its ID is derived from its `Display` output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Set {
-    /// Pods of one namespace.
+    /// Selected pods in one namespace.
     Within(String, Labels),
-    /// Pods of namespaces with such labels.
+    /// Selected pods in selected namespaces.
     Among(Labels, Labels),
-    /// What pods call so.
+    /// The pod ports with this name.
     Port(Protocol, String),
 }
 
@@ -65,7 +65,7 @@ impl fmt::Display for Set {
 }
 
 impl Policy {
-    /// A policy of this namespace.
+    /// Parses a policy in `namespace`.
     pub fn read(namespace: &str, policy: &Value) -> Self {
         let types = items(policy, "/spec/policyTypes");
         let rules = |direction: &str, rules: &str, peers: &str| {
@@ -97,7 +97,8 @@ impl Rule {
         }
     }
 
-    /// What it lets through, and the sets that this names. Ports with names are those of `own` where it is the one that is asked.
+    /// Returns the connections that the rule matches, and adds the sets that it refers to. Named ports are resolved
+    /// against `own` if that pod is the destination.
     pub(crate) fn compile(&self, own: Option<&Pod>, sets: &mut Vec<Set>) -> BTreeSet<Allowed> {
         let ports: Option<Vec<Ports>> = self.ports.as_ref().map(|ports| {
             let mut all: Vec<_> = ports.iter().flat_map(|port| port.compile(own, sets)).collect();

@@ -1,5 +1,5 @@
-//! What a node's data plane is told, as JSON. Main types: [`Rules`] of one of its pods, [`Member`] for any pod of the cluster that a
-//! rule means. Who reads them is `net::policies`.
+//! The compiler's output, which is sent to the data plane as JSON: [`Rules`] for each local pod, and a [`Member`] for
+//! each pod in the cluster that a rule refers to.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::Serialize;
 
-/// Transport protocols that policies know.
+/// The transport protocols that policies support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Protocol {
@@ -20,7 +20,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// As the API writes it; TCP where it says nothing.
+    /// Parses the API's protocol name. The default is TCP.
     pub fn read(text: &str) -> Self {
         match text {
             "UDP" => Self::Udp,
@@ -30,29 +30,29 @@ impl Protocol {
     }
 }
 
-/// What a pod may receive and send.
+/// The ingress and egress rules of a pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Rules {
     /// The pod's addresses.
     pub addresses: Vec<IpAddr>,
-    /// From whom connections may come; `None`: from everybody.
+    /// The allowed incoming connections. `None` allows all.
     pub ingress: Option<BTreeSet<Allowed>>,
-    /// To whom they may go; `None`: to everybody.
+    /// The allowed outgoing connections. `None` allows all.
     pub egress: Option<BTreeSet<Allowed>>,
-    /// What administrators say before that.
-    #[serde(skip_serializing_if = "Rulings::is_empty")]
+    /// Admin-tier rules, evaluated before NetworkPolicies.
+    #[serde(skip_serializing_if = "TierRules::is_empty")]
     pub admin: Rulings,
-    /// What they say where the above says nothing.
-    #[serde(skip_serializing_if = "Rulings::is_empty")]
+    /// Baseline-tier rules, evaluated if no NetworkPolicy applies.
+    #[serde(skip_serializing_if = "TierRules::is_empty")]
     pub baseline: Rulings,
 }
 
-/// Rules of administrators for a pod. The first that means a connection decides.
+/// One tier of cluster-wide rules for a pod. The first matching rule decides.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Rulings {
-    /// Of connections to it.
+    /// Rules for incoming connections.
     pub ingress: Vec<Ruled>,
-    /// Of connections from it.
+    /// Rules for outgoing connections.
     pub egress: Vec<Ruled>,
 }
 
@@ -62,33 +62,33 @@ impl Rulings {
     }
 }
 
-/// One of them.
+/// A cluster-wide rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Ruled {
-    /// What becomes of the connections.
+    /// The action for matching connections.
     pub action: Action,
-    /// Which.
+    /// The connections that match.
     pub connections: BTreeSet<Allowed>,
 }
 
-/// What an administrator does with a connection.
+/// The action of a cluster-wide rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Action {
-    /// It is let through, whatever others say.
+    /// Allow the connection, regardless of later rules.
     Accept,
-    /// It is dropped.
+    /// Drop the connection.
     Deny,
-    /// Those decide who come next.
+    /// Continue with the next tier.
     Pass,
 }
 
-/// Connections that a rule means. Those that NetworkPolicies let a pod have are those of all of them.
+/// The connections that a rule matches. NetworkPolicies allow the union of all their matches.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Allowed {
-    /// The other side.
+    /// The peer.
     pub peer: Peer,
-    /// The ports asked for; `None`: any, and protocols without ports.
+    /// The destination ports. `None` matches all ports and protocols without ports.
     pub ports: Option<Vec<Ports>>,
 }
 
@@ -96,43 +96,43 @@ pub struct Allowed {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Peer {
-    /// Anybody.
+    /// Any address.
     Any,
     /// The pods in this set.
     Set(String),
-    /// Addresses.
+    /// An IP block.
     Block {
-        /// These.
+        /// The included CIDR.
         cidr: IpNet,
-        /// But not these.
+        /// The excluded CIDRs.
         except: Vec<IpNet>,
     },
 }
 
-/// Ports of one protocol.
+/// Destination ports.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Ports {
-    /// By number.
+    /// An inclusive port range.
     Range {
-        /// How they are spoken to.
+        /// The transport protocol.
         protocol: Protocol,
-        /// The first one.
+        /// The first port.
         first: u16,
-        /// The last one.
+        /// The last port.
         last: u16,
     },
-    /// What pods call so: each may have another number, which this set tells.
+    /// A named port: a set in which each pod has its own port number.
     Named(String),
 }
 
-/// The sets that a pod is in.
+/// The sets that a pod belongs to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Member {
     /// The pod's addresses.
     pub addresses: Vec<IpAddr>,
-    /// Sets of pods.
+    /// The peer sets.
     pub sets: BTreeSet<String>,
-    /// Sets of ports, and which port it is there.
+    /// The named-port sets, with the pod's protocol and port for each.
     pub ports: BTreeSet<(String, Protocol, u16)>,
 }

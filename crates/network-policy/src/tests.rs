@@ -1,4 +1,5 @@
-//! Nine pods, `a`, `b` and `c` in the namespaces `x`, `y` and `z`: policies of `x`, and who reaches `x/a` and is reached by it.
+//! Tests policies on nine pods: `a`, `b` and `c` in each of the namespaces `x`, `y` and `z`. Each test applies policies
+//! in `x` and checks the traffic to and from `x/a`.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +7,12 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// What a data plane would know.
+/// A compiler and the state that a data plane would receive from it.
 #[derive(Default)]
 pub(crate) struct World {
     compiler: Compiler,
     told: BTreeMap<(About, Key), Value>,
-    /// Policies of `x`, for those who judge without compiling.
+    /// The policies of `x`, for direct evaluation without compiling.
     policies: Vec<Policy>,
     cluster: BTreeMap<String, ClusterPolicy>,
 }
@@ -26,7 +27,7 @@ fn ip(namespace: &str, name: &str) -> String {
 }
 
 fn pod(namespace: &str, name: &str) -> Pod {
-    // The number behind a name is the pod's own affair.
+    // Each pod has its own number for the named port.
     let web = if name == "c" { 81 } else { 80 };
     let object = json!({
         "metadata": { "labels": { "pod": name } },
@@ -50,7 +51,7 @@ impl World {
         world
     }
 
-    /// How many things had to be told.
+    /// Applies the pending changes and returns their number.
     fn sync(&mut self) -> usize {
         let changes = self.compiler.changes();
         let count = changes.len();
@@ -129,12 +130,12 @@ impl World {
             let passes = self.passes(side, direction, other, asked);
             let judged = (self.policies.is_empty() && self.cluster.is_empty())
                 || self.judged(side, direction, other, asked) == passes;
-            assert!(judged, "{direction} of {side:?} with {other:?}: compiled, it is {passes}");
+            assert!(judged, "{direction} of {side:?} with {other:?}: the compiled result is {passes}");
             passes
         })
     }
 
-    /// What those say who look for what drops a packet.
+    /// Returns whether direct evaluation allows the connection.
     fn judged(&self, side: &Key, direction: &str, other: &Key, (_, protocol, port): (&Key, &str, u64)) -> bool {
         let labels = [("ns".to_owned(), other.0.clone())];
         let (own, peer) = (pod(&side.0, &side.1), pod(&other.0, &other.1));
@@ -147,7 +148,7 @@ impl World {
         !matches!(judged, Judgement::Dropped(_) | Judgement::Denied(_))
     }
 
-    /// The pods that reach `x/a`, and those that it reaches, on a port such as `TCP 80`.
+    /// Returns the pods that can reach `x/a` and the pods that it can reach, on a port such as `TCP 80`.
     pub(crate) fn around(&self, port: &str) -> [String; 2] {
         let (protocol, port) = port.split_once(' ').unwrap();
         let (port, own) = (port.parse().unwrap(), key("x", "a"));
@@ -167,7 +168,7 @@ impl World {
 
 pub(crate) const ALL: &str = "xb xc ya yb yc za zb zc";
 
-/// Policies of `x`; who reaches `x/a` on a port, and whom it reaches.
+/// Applies policies in `x`, then checks the traffic to and from `x/a` on a port.
 fn check(specs: &[Value], port: &str, to: &str, from: &str) {
     let mut world = World::new();
     world.policies(specs);
@@ -179,7 +180,7 @@ fn ingress(rule: &Value) -> Value {
 }
 
 #[test]
-fn a_selected_pod_is_isolated_in_the_directions_that_a_policy_names() {
+fn isolates_selected_pod_in_listed_directions() {
     check(&[], "TCP 80", ALL, ALL);
     check(&[json!({ "podSelector": {} })], "TCP 80", "", "ya yb yc za zb zc");
     check(&[json!({ "podSelector": {}, "policyTypes": ["Egress"] })], "TCP 80", "ya yb yc za zb zc", "");
@@ -189,14 +190,14 @@ fn a_selected_pod_is_isolated_in_the_directions_that_a_policy_names() {
     check(&[ingress(&json!({}))], "SCTP 80", ALL, ALL);
 }
 
-/// Who reaches `x/a` on a port under these rules for connections to it.
+/// Checks which pods reach `x/a` under this ingress rule.
 fn reached(rule: &Value, port: &str, by: &str) {
     let mut world = World::new();
     world.policies(&[json!({ "podSelector": {}, "ingress": [rule] })]);
     assert_eq!(world.around(port)[0], by, "{port} under {rule}");
 }
 
-/// Whom `x/a` reaches on a port under these rules for connections from it.
+/// Checks which pods `x/a` reaches under these egress rules.
 fn reaches(rules: &[Value], port: &str, expect: &str) {
     let mut world = World::new();
     world.policies(&[json!({ "podSelector": {}, "policyTypes": ["Egress"], "egress": rules })]);
@@ -204,7 +205,7 @@ fn reaches(rules: &[Value], port: &str, expect: &str) {
 }
 
 #[test]
-fn peers_are_chosen_by_pod_by_namespace_or_by_both() {
+fn selects_peers_by_pod_namespace_or_both() {
     let pod = json!({ "podSelector": { "matchLabels": { "pod": "b" } } });
     let namespace = json!({ "namespaceSelector": { "matchLabels": { "ns": "y" } } });
     let both = json!({ "podSelector": pod["podSelector"], "namespaceSelector": namespace["namespaceSelector"] });
@@ -226,7 +227,7 @@ fn peers_are_chosen_by_pod_by_namespace_or_by_both() {
 }
 
 #[test]
-fn addresses_are_within_a_block_and_not_in_its_exceptions() {
+fn ip_block_honours_exceptions() {
     let block = |cidr: &str, except: &[&str]| json!({ "to": [{ "ipBlock": { "cidr": cidr, "except": except } }] });
     let (net, ya) = (format!("{}/24", ip("y", "a")), format!("{}/32", ip("y", "a")));
     reaches(&[block(&net, &[])], "TCP 80", "ya yb yc");
@@ -236,7 +237,7 @@ fn addresses_are_within_a_block_and_not_in_its_exceptions() {
 }
 
 #[test]
-fn ports_are_numbers_ranges_or_names_of_one_protocol() {
+fn matches_port_numbers_ranges_and_names() {
     for (ports, port, open) in [
         (json!([{ "port": 80 }]), "TCP 80", true),
         (json!([{ "port": 80 }]), "UDP 80", false),
@@ -251,14 +252,14 @@ fn ports_are_numbers_ranges_or_names_of_one_protocol() {
     ] {
         reached(&json!({ "ports": ports }), port, if open { ALL } else { "" });
     }
-    // Each pod that is asked has its own number.
+    // Each destination pod resolves the name to its own number.
     let named = json!({ "ports": [{ "port": "web" }] });
     reaches(std::slice::from_ref(&named), "TCP 80", "xb ya yb za zb");
     reaches(&[named], "TCP 81", "xc yc zc");
 }
 
 #[test]
-fn policies_add_up() {
+fn policies_are_additive() {
     let from = |pod: &str| ingress(&json!({ "from": [{ "podSelector": { "matchLabels": { "pod": pod } } }] }));
     let deny = json!({ "podSelector": {} });
     let rest = "ya yb yc za zb zc";
@@ -268,7 +269,7 @@ fn policies_add_up() {
 }
 
 #[test]
-fn pods_have_their_rules_before_others_are_closed_out() {
+fn pod_rules_precede_enforcement_marker() {
     let mut world = World::new();
     let policy = json!({ "spec": { "podSelector": {}, "policyTypes": ["Ingress"] } });
     for (now, place) in [(Some(&policy), 9), (None, 0)] {
@@ -279,23 +280,23 @@ fn pods_have_their_rules_before_others_are_closed_out() {
 }
 
 #[test]
-fn what_changes_is_told_and_nothing_else() {
+fn emits_only_changes() {
     let mut world = World::new();
-    assert!(world.told.is_empty(), "without policies nobody hears anything");
+    assert!(world.told.is_empty(), "nothing is emitted without policies");
     let peers = json!([{ "namespaceSelector": { "matchLabels": { "ns": "y" } }, "podSelector": {} }]);
     world.policies(&[json!({ "podSelector": { "matchLabels": { "pod": "a" } }, "ingress": [{ "from": peers }] })]);
-    assert_eq!(world.told.len(), 10 + 3, "rules of nine pods, the mark, three members");
+    assert_eq!(world.told.len(), 10 + 3, "rules of nine pods, the marker, three members");
     assert_eq!(world.around("TCP 80")[0], "ya yb yc");
-    // Who judges without compiling knows the nine pods only.
+    // Direct evaluation knows only the original nine pods.
     world.policies.clear();
-    // A pod that is no peer, one that becomes one, and one that ends.
+    // Add a pod that is not a peer and one that is, then remove one.
     world.compiler.set_pod(key("z", "d"), Some(Pod { is_local: false, ..pod("z", "d") }));
     assert_eq!(world.sync(), 0);
     world.compiler.set_pod(key("y", "d"), Some(Pod { is_local: false, ..pod("y", "d") }));
     assert_eq!(world.sync(), 1);
     world.compiler.set_pod(key("y", "a"), None);
-    assert_eq!(world.sync(), 2, "its rules and its place in the set");
-    // A namespace that changes its labels.
+    assert_eq!(world.sync(), 2, "its rules and its set membership");
+    // Change a namespace's labels.
     world.compiler.set_namespace("z", Some(&json!({ "metadata": { "labels": { "ns": "y" } } })));
     assert_eq!(world.sync(), 4);
     assert_eq!(world.around("TCP 80")[0], "yb yc za zb zc");
@@ -305,7 +306,7 @@ fn what_changes_is_told_and_nothing_else() {
 }
 
 #[test]
-fn pods_of_the_nodes_network_and_ended_ones_are_none() {
+fn ignores_host_network_and_terminated_pods() {
     let read = |spec: Value, phase: &str| Pod::read(&json!({ "spec": spec, "status": { "phase": phase } }));
     assert!(read(json!({}), "Pending").is_some());
     assert!(read(json!({ "hostNetwork": true }), "Running").is_none() && read(json!({}), "Failed").is_none());

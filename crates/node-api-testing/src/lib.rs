@@ -1,7 +1,7 @@
-//! A cluster's API in memory, for tests of those who use it: the real pipeline over a store in memory, and voters that
-//! are asked over channels in memory.
+//! An in-memory cluster API for tests: the real pipeline over an in-memory store, and voters reached over in-memory
+//! channels.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot have it fails")]
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -22,11 +22,11 @@ use node_api::Api;
 use node_api::backend::Members;
 use node_api::server::Server;
 
-/// A cluster of one store.
+/// A cluster with one store.
 pub struct Cluster {
-    /// The pipeline.
+    /// The API server.
     pub server: ApiServer,
-    /// The API as an administrator.
+    /// An administrator's client.
     pub admin: Client,
     follower: tokio::task::JoinHandle<()>,
 }
@@ -37,7 +37,7 @@ impl Drop for Cluster {
     }
 }
 
-/// Those of an authority that nobody else knows.
+/// Returns secrets from a throwaway CA.
 fn secrets() -> Secrets {
     let (now, day) = (SystemTime::now(), Duration::from_secs(24 * 3600));
     let authority = Ca::create(CaKind::Api, "test", now).unwrap();
@@ -57,7 +57,7 @@ fn secrets() -> Secrets {
 }
 
 impl Cluster {
-    /// An empty one, with the default roles.
+    /// Starts an empty cluster with the default roles.
     pub async fn start() -> Self {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let secrets = secrets();
@@ -70,12 +70,12 @@ impl Cluster {
         Self { server, admin, follower }
     }
 
-    /// Creates an object, as the administrator.
+    /// Creates an object as the administrator.
     pub async fn create(&self, kind: &'static Kind, namespace: &str, object: &Value) -> Value {
         self.admin.create(kind, namespace, object).await.unwrap()
     }
 
-    /// The API as the node `n1`, in process.
+    /// Returns an in-process client for the node `n1`.
     pub fn here(&self) -> Api {
         let client = self.server.client();
         let dial = Arc::new(Line::new(Vec::new()));
@@ -84,33 +84,33 @@ impl Cluster {
     }
 }
 
-/// Voters at the other end of channels in memory; `None` is one that serves no API just now.
+/// Voters behind in-memory channels. `None` is a voter that is not serving the API.
 #[derive(Clone)]
 pub struct Line {
     voters: Arc<Mutex<Vec<Option<ApiServer>>>>,
-    /// Each exchange runs while it holds one.
+    /// The tasks of the running calls.
     exchanges: Arc<Mutex<Vec<tokio::task::JoinHandle<()>>>>,
 }
 
 impl Line {
-    /// To these.
+    /// Creates channels to these voters.
     pub fn new(voters: Vec<Option<ApiServer>>) -> Self {
         Self { voters: Arc::new(Mutex::new(voters)), exchanges: Arc::default() }
     }
 
-    /// The API as the node `n1`, which is no voter.
+    /// Returns a client for the node `n1`, which is not a voter.
     pub fn api(&self) -> Api {
         let counted = self.clone();
         let voters = Arc::new(move || (0..counted.voters.lock().len() as u64).map(NodeId).collect());
         Api::new(Arc::new(Members::new("n1".into(), Arc::new(|| None::<Client>), Arc::new(self.clone()), voters)))
     }
 
-    /// Another server at a voter, or none.
+    /// Replaces or removes a voter's API server.
     pub fn set(&self, voter: usize, server: Option<ApiServer>) {
         self.voters.lock()[voter] = server;
     }
 
-    /// Breaks all exchanges under way.
+    /// Aborts all running calls.
     pub fn cut(&self) {
         self.exchanges.lock().drain(..).for_each(|exchange| exchange.abort());
     }

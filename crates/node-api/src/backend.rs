@@ -1,4 +1,4 @@
-//! Where a node's questions are answered: here, or by a voter. Main type: [`Members`], behind [`Backend`].
+//! Routes a node's API calls to the local API server or to a voter.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,7 +22,7 @@ use super::shown::shown;
 use super::wire::{Call, Face, News, Reply, Request, Told};
 use supervisor::Error;
 
-/// The API of this node, while it serves one.
+/// Returns the local API client, or `None` while this node serves no API.
 pub type Local = Arc<dyn LocalServer>;
 
 /// Access to the API server in this process. Implemented for closures that return a client while the server runs.
@@ -37,39 +37,40 @@ impl<C: LocalClient, F: Fn() -> Option<C> + Send + Sync> LocalServer for F {
     }
 }
 
-/// How long a voter may take for one answer: its own waiting for a quorum (10 s) and a slow network.
+/// Timeout for one call to a voter. It covers the voter's wait for a quorum (10 s) and a slow network.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(15);
 
-/// Pieces of news of a collection as they come; its end says nothing: follow it anew.
+/// Batches of watch events. The end of the stream is not an error, and the caller should watch again.
 pub type Feed = BoxStream<'static, Vec<News>>;
 
-/// Answers a node's questions.
+/// Executes a node's API calls.
 pub trait Backend: Send + Sync + 'static {
-    /// One question, one answer: the object, or a `List`.
+    /// Executes one call and returns the object or `List`.
     fn call(&self, call: Call) -> BoxFuture<'_, Result<Value, ApiError>>;
-    /// Follows a collection.
+    /// Starts a watch.
     fn watch(&self, call: Call) -> BoxFuture<'_, Result<Feed, ApiError>>;
 }
 
-/// Who votes, but for this node.
+/// Returns the voters other than this node.
 pub type Voters = Arc<dyn Fn() -> Vec<NodeId> + Send + Sync>;
 
-/// The cluster's voters, this node first if it is one.
+/// A [`Backend`] that uses the local API server if there is one, and otherwise a voter.
 pub struct Members {
-    /// Name of this node.
+    /// This node's name.
     pub name: String,
-    /// The API here, if there is one now.
+    /// The local API, if any.
     pub local: Local,
-    /// Opens channels.
+    /// Opens channels to other members.
     pub dial: Arc<dyn Dial>,
-    /// Whom to ask.
+    /// The voters to call.
     pub voters: Voters,
-    /// Where in the list of voters to start: the one that answered last. At first it goes by the name, so that voters share the nodes.
+    /// Index of the voter to try first: the one that last responded. The initial value derives from the node name, to
+    /// spread nodes across voters.
     first: AtomicUsize,
 }
 
 impl Members {
-    /// Puts the parts together.
+    /// Creates a backend for the node `name`.
     pub fn new(name: String, local: Local, dial: Arc<dyn Dial>, voters: Voters) -> Self {
         let first = AtomicUsize::new(name.bytes().map(usize::from).sum());
         Self { name, local, dial, voters, first }
@@ -79,7 +80,7 @@ impl Members {
         self.local.client(face, &self.name)
     }
 
-    /// Asks one voter after the other until one answers.
+    /// Tries each voter in turn until one responds.
     async fn ask<T>(
         &self,
         method: Method,
@@ -102,13 +103,13 @@ impl Members {
                     self.first.store(at, Ordering::Relaxed);
                     return Ok(answer);
                 }
-                Ok(Ok(None)) => why = format!("{} serves no API just now", voters[at]),
+                Ok(Ok(None)) => why = format!("{} is not serving the API", voters[at]),
                 Ok(Err(error)) => why = error.to_string(),
-                Err(_) => why = format!("{} gave no answer within {ANSWER_PATIENCE:?}", voters[at]),
+                Err(_) => why = format!("{} did not respond within {ANSWER_PATIENCE:?}", voters[at]),
             }
-            debug!(voter = %voters[at], why, "a voter did not answer");
+            debug!(voter = %voters[at], why, "voter did not respond");
         }
-        Err(ApiError::unavailable(format!("no voter answered: {why}")))
+        Err(ApiError::unavailable(format!("no voter responded: {why}")))
     }
 }
 
@@ -120,7 +121,7 @@ impl Backend for Members {
             }
             let read = async |mut channel: Channel| {
                 channel.finish().await?;
-                let frame = channel.receive().await?.ok_or("the voter broke off")?;
+                let frame = channel.receive().await?.ok_or("the voter closed the stream")?;
                 Ok(match serde_json::from_slice(&frame)? {
                     Reply::Done(object) => Some(Ok(object)),
                     Reply::Refused(status) => Some(Err(ApiError::from(*status))),
@@ -139,7 +140,7 @@ impl Backend for Members {
                 return Ok(feed.boxed());
             }
             let read = async |mut channel: Channel| {
-                let frame = channel.receive().await?.ok_or("the voter broke off")?;
+                let frame = channel.receive().await?.ok_or("the voter closed the stream")?;
                 Ok(news(&frame)?.map(|first| (first, channel)))
             };
             let (first, channel) = self.ask(API_WATCH, &call, read).await?;
@@ -152,7 +153,7 @@ impl Backend for Members {
     }
 }
 
-/// `None` where the voter serves no API.
+/// Decodes a frame of events. Returns `None` if the voter is not serving the API.
 fn news(frame: &[u8]) -> Result<Option<Vec<News>>, Error> {
     let told: Vec<Told> = serde_json::from_slice(frame)?;
     let piece = |told| match told {
@@ -165,7 +166,7 @@ fn news(frame: &[u8]) -> Result<Option<Vec<News>>, Error> {
     Ok(told.into_iter().map(piece).collect())
 }
 
-/// Answers one question through the pipeline.
+/// Executes a call through the local pipeline.
 pub(super) async fn answer(client: &dyn LocalClient, call: Call) -> Result<Value, ApiError> {
     let Call { kind, namespace, name, part, patch, body, .. } = &call;
     let parameters: Vec<(&str, &str)> = call.parameters.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
@@ -191,18 +192,18 @@ fn list(kind: &Kind, items: &Items) -> Value {
     })
 }
 
-/// Follows a collection through the pipeline.
+/// Starts a watch through the local pipeline.
 pub(super) async fn follow(client: &dyn LocalClient, call: Call) -> Result<LocalFeed, ApiError> {
     let parameters: Vec<(&str, &str)> = call.parameters.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
     let feed = client.watch(call.kind, &call.namespace, &parameters).await?;
     Ok(LocalFeed { kind: call.kind, face: call.face, feed: Some(feed) })
 }
 
-/// News of a collection of this node's own API.
+/// A watch on this node's own API.
 pub(super) struct LocalFeed {
     kind: &'static Kind,
     face: Face,
-    /// Until it has ended.
+    /// `None` after the watch has ended.
     feed: Option<Box<dyn ChangeStream>>,
 }
 
@@ -212,17 +213,17 @@ impl LocalFeed {
         Some(changes.into_iter().map(|change| self.news(change)).collect())
     }
 
-    /// The next changes; `None` from the end on. Nothing is lost where this is dropped.
+    /// Returns the next changes, or `None` once the watch has ended. Cancel safe.
     pub(super) async fn changes(&mut self) -> Option<Vec<Change>> {
         let changes = self.feed.as_mut()?.next().await;
         self.feed.take_if(|_| changes.is_none());
         changes
     }
 
-    /// A change as it is told to members.
+    /// Encodes a change for another member.
     pub(super) fn told(&self, change: Change, encoded: &Encoded) -> Bytes {
         match &change {
-            // What a kubelet follows is its own, as a rule.
+            // A kubelet usually watches only its own objects, so those are not cached.
             Change::Added(record) | Change::Modified(record) if self.face != Face::Kubelet => {
                 let (kind, face, record) = (self.kind, self.face, record.clone());
                 encoded.of(kind, face, &record, || Told::from(self.news(change)))

@@ -1,4 +1,4 @@
-//! A node's questions to the API. Main type: [`Api`].
+//! A node's API client, with retries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,13 +13,13 @@ use tracing::debug;
 use super::backend::{Backend, Feed};
 use super::wire::{Call, Face};
 
-/// Tries of one question. With the waits between them a voter's failover (about a second) is bridged.
+/// Attempts per call. With the backoff, they cover a voter failover (about a second).
 const TRIES: u32 = 5;
 
-/// Wait before the second try; doubles, spread by a random part.
+/// Delay before the second attempt. It doubles each time, with jitter.
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 
-/// Requests as this node. Cheap to clone.
+/// An API client that acts as this node. Cheap to clone.
 #[derive(Clone)]
 pub struct Api {
     backend: Arc<dyn Backend>,
@@ -28,34 +28,34 @@ pub struct Api {
 
 impl std::fmt::Debug for Api {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Api").field("face", &self.face).finish_non_exhaustive()
+        f.debug_struct("Api").field("identity", &self.face).finish_non_exhaustive()
     }
 }
 
 impl Api {
-    /// As the node's kubelet.
+    /// Creates a client that acts as the node's kubelet.
     pub fn new(backend: Arc<dyn Backend>) -> Self {
         Self { backend, face: Face::Kubelet }
     }
 
-    /// As another part of the node.
+    /// Returns a client that acts as another component of the node.
     #[must_use]
     pub fn of(&self, face: Face) -> Self {
         Self { face, ..self.clone() }
     }
 
-    /// Reads one object.
+    /// Gets an object.
     ///
     /// # Errors
-    /// As the API tells its clients; 503 where no voter answers.
+    /// The API error, or 503 if no voter responds.
     pub async fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Result<Value, ApiError> {
         self.call(Call::new(Verb::Get, kind, namespace, name)).await
     }
 
-    /// Reads a collection as a `List`; `parameters` as in a URL.
+    /// Lists a collection. `parameters` are query parameters.
     ///
     /// # Errors
-    /// As [`Api::get`].
+    /// See [`Api::get`].
     pub async fn list(
         &self,
         kind: &'static Kind,
@@ -65,10 +65,10 @@ impl Api {
         self.call(Call { parameters: owned(parameters), ..Call::new(Verb::List, kind, namespace, "") }).await
     }
 
-    /// Follows a collection once, to wherever that ends; [`super::Informer`] goes on.
+    /// Starts a single watch. Use [`super::Informer`] to resume when it ends.
     ///
     /// # Errors
-    /// As [`Api::get`]. Not tried again.
+    /// See [`Api::get`]. This call is not retried.
     pub async fn watch(
         &self,
         kind: &'static Kind,
@@ -79,18 +79,18 @@ impl Api {
         self.backend.watch(Call { face: self.face, parameters: owned(parameters), ..call }).await
     }
 
-    /// Creates an object. A try whose outcome was unclear may make the next say 409.
+    /// Creates an object. A retry after an attempt with an unknown outcome may return 409.
     ///
     /// # Errors
-    /// As [`Api::get`].
+    /// See [`Api::get`].
     pub async fn create(&self, kind: &'static Kind, namespace: &str, object: &Value) -> Result<Value, ApiError> {
         self.call(Call { body: object.clone(), ..Call::new(Verb::Create, kind, namespace, "") }).await
     }
 
-    /// Posts to a part of an object, such as `token`.
+    /// Posts to a subresource, such as `token`.
     ///
     /// # Errors
-    /// As [`Api::get`].
+    /// See [`Api::get`].
     pub async fn create_part(
         &self,
         kind: &'static Kind,
@@ -103,19 +103,19 @@ impl Api {
             .await
     }
 
-    /// Replaces an object, or a part of it (`status`).
+    /// Replaces an object or a subresource such as `status`.
     ///
     /// # Errors
-    /// As [`Api::get`].
+    /// See [`Api::get`].
     pub async fn update(&self, kind: &'static Kind, part: &str, object: &Value) -> Result<Value, ApiError> {
         let call = Call::new(Verb::Update, kind, meta::namespace(object), meta::name(object));
         self.call(Call { part: part.to_owned(), body: object.clone(), ..call }).await
     }
 
-    /// Patches an object, or a part of it (`status`).
+    /// Patches an object or a subresource such as `status`.
     ///
     /// # Errors
-    /// As [`Api::get`].
+    /// See [`Api::get`].
     pub async fn patch(
         &self,
         kind: &'static Kind,
@@ -129,10 +129,10 @@ impl Api {
         self.call(Call { part: part.to_owned(), body: patch.clone(), patch: patch_type, ..call }).await
     }
 
-    /// Deletes an object; `options` is a `DeleteOptions`, or null.
+    /// Deletes an object. `options` is a `DeleteOptions` or null.
     ///
     /// # Errors
-    /// As [`Api::get`].
+    /// See [`Api::get`].
     pub async fn delete(
         &self,
         kind: &'static Kind,
@@ -149,7 +149,7 @@ impl Api {
         for _ in 1..TRIES {
             match self.backend.call(call.clone()).await {
                 Err(error) if again(call.verb, &error) => {
-                    debug!(verb = call.verb.as_str(), resource = call.kind.plural, %error, "asked again in {wait:?}");
+                    debug!(verb = call.verb.as_str(), resource = call.kind.plural, %error, "API call failed; retrying in {wait:?}");
                     tokio::time::sleep(wait.mul_f64(0.5 + rand::random::<f64>())).await;
                     wait *= 2;
                 }
@@ -160,11 +160,11 @@ impl Api {
     }
 }
 
-/// Whether the same question may be answered better in a moment.
+/// Returns whether a failed call should be retried.
 fn again(verb: Verb, error: &ApiError) -> bool {
     match error.code() {
         429 | 500 | 502 | 503 => true,
-        // Whether it was written is unknown: a second object of a generated name would be one too many.
+        // The outcome is unknown, and retrying a create with a generated name could create a second object.
         504 => verb != Verb::Create,
         _ => false,
     }

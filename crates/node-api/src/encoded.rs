@@ -1,4 +1,5 @@
-//! News as members are told them. Each is encoded once, however many follow it: what proxies look at, all nodes do. Main type: [`Encoded`].
+//! Caches encoded watch events for other members. Each event is encoded once, because every node watches the objects
+//! that proxies need.
 
 use std::time::{Duration, Instant};
 
@@ -9,14 +10,14 @@ use store::{Key, Recent, Record, Revision};
 
 use super::wire::{Face, Told};
 
-/// Bytes that are kept, and for how long: 5,000 Services and their endpoints, for members that start at once.
+/// The cache's size in bytes. It fits 5,000 Services and their endpoints, for members that start at the same time.
 const KEPT: usize = 8 << 20;
 const KEPT_FOR: Duration = Duration::from_secs(10);
 
-/// An object at a revision, as this group and version have it, and who is told.
+/// The cache key: the object, its revision, the group and version, and the watcher's identity.
 type Piece = (Key, Revision, (&'static str, &'static str), Face);
 
-/// See the module.
+/// A cache of recently encoded events.
 #[derive(Debug)]
 pub(super) struct Encoded(Mutex<Recent<Piece, Bytes>>);
 
@@ -27,7 +28,7 @@ impl Default for Encoded {
 }
 
 impl Encoded {
-    /// What is told of a record; made where nobody was told lately.
+    /// Returns the encoded event for a record, building it on a cache miss.
     pub(super) fn of(&self, kind: &Kind, face: Face, record: &Record, told: impl FnOnce() -> Told) -> Bytes {
         let piece = (record.key.clone(), record.modified, (kind.group, kind.version), face);
         if let Some(known) = self.0.lock().get(Instant::now(), &piece) {
@@ -38,9 +39,9 @@ impl Encoded {
         made
     }
 
-    /// What only one is told.
+    /// Encodes an event without caching it.
     pub(super) fn anew(told: &Told) -> Bytes {
-        serde_json::to_vec(told).expect("news are JSON with string keys").into()
+        serde_json::to_vec(told).expect("events are JSON with string keys").into()
     }
 }
 
@@ -51,7 +52,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn each_revision_is_encoded_once_for_all_who_are_told_the_same() {
+    fn encodes_each_revision_once_per_identity() {
         let (encoded, mut made) = (Encoded::default(), 0);
         let mut told = |face, revision| {
             let body = store::Body { head: Default::default(), tail: Default::default() };

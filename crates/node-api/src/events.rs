@@ -1,8 +1,8 @@
-//! Events that parts of this node tell people of through the API: equal ones are counted, not repeated. Main type: [`Recorder`].
+//! Records Events for this node's components. Identical Events are counted rather than repeated.
 //!
-//! There are two ways to count, each part has that of its upstream twin: controllers and kubelets write a `count`
-//! (`counted`), the scheduler writes `series`. Events are hints: where no voter takes them, or too many wait, they are lost.
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/event-v1/>.
+//! Each component counts like its upstream counterpart: controllers and kubelets write `count`, and the scheduler
+//! writes `series`. Events are best effort, and are dropped if no voter accepts them or the queue is full. See
+//! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/event-v1/>.
 
 use api::kinds::event::CORE_EVENT;
 use api::meta;
@@ -19,79 +19,80 @@ mod correlator;
 mod counted;
 mod series;
 
-/// Events that wait to be written; upstream's number. More are lost.
+/// Length of the Event queue, as upstream. Further Events are dropped.
 const WAITING_MAX: usize = 1000;
 
-/// Bytes of an event's message; the API allows no more.
+/// The API's limit on the length of a message, in bytes.
 const NOTE_BYTES: usize = 1024;
 
-/// Bytes of an object's name in its events' names, which have room for 253.
+/// Maximum length of the object name within an Event name, which is limited to 253.
 const NAME_BYTES: usize = 220;
 
-/// An event, before it is counted.
+/// A single occurrence of an Event.
 #[derive(Clone, Debug)]
 pub struct Event {
     /// `involvedObject`.
     pub involved: Value,
-    /// Who tells it, as `kubelet`.
+    /// The reporting component, such as `kubelet`.
     pub component: &'static str,
     /// `Normal` or `Warning`.
     pub kind: &'static str,
-    /// As `Started`.
+    /// The reason, such as `Started`.
     pub reason: String,
-    /// What was being done, as `Binding`; only series tell it.
+    /// The action, such as `Binding`. Only series include it.
     pub action: &'static str,
-    /// For people.
+    /// A human-readable description.
     pub message: String,
     /// When it happened.
     pub at: Timestamp,
 }
 
-/// Takes events. Cheap to clone; never blocks.
+/// Records Events. Cheap to clone, and never blocks.
 #[derive(Clone, Debug)]
 pub struct Recorder {
     waiting: mpsc::Sender<Event>,
 }
 
-/// Where events are written.
+/// The destination of Events.
 #[async_trait]
 pub trait Sink: Send + Sync + 'static {
-    /// Creates one.
+    /// Creates an Event.
     async fn create(&self, event: &Value) -> Result<Value, ApiError>;
 
-    /// Changes one, by a merge patch.
+    /// Updates an Event with a merge patch.
     async fn patch(&self, namespace: &str, name: &str, patch: &Value) -> Result<Value, ApiError>;
 }
 
 impl Recorder {
-    /// Starts what writes events with a `count`, until the last clone is dropped; `host` is the machine that tells them.
+    /// Starts a recorder that writes Events with a `count`. It runs until the last clone is dropped. `host` is the
+    /// reporting machine.
     pub fn counted(sink: impl Sink, host: &str) -> Self {
         let (waiting, events) = mpsc::channel(WAITING_MAX);
         tokio::spawn(counted::Writer::new(sink, host).run(events));
         Self { waiting }
     }
 
-    /// Starts what writes events as series, likewise.
+    /// Like [`Self::counted`], but writes Events as series.
     pub fn series(sink: impl Sink, host: &str) -> Self {
         let (waiting, events) = mpsc::channel(WAITING_MAX);
         tokio::spawn(series::Writer::new(sink, host).run(events));
         Self { waiting }
     }
 
-    /// Records an event.
+    /// Records an Event.
     pub fn record(&self, event: Event) {
-        // Full: it is lost.
+        // Drop the Event if the queue is full.
         let _ = self.waiting.try_send(event);
     }
 }
 
 impl Event {
-    /// Where it is stored: with its object, or with those of the cluster.
+    /// Returns the object's namespace, or `default` for a cluster-scoped object.
     fn namespace(&self) -> &str {
         self.part("namespace").unwrap_or("default")
     }
 
-    /// A name that no other event has.
+    /// Returns a unique name for the Event.
     fn name(&self) -> String {
         let name: String = self.part("name").unwrap_or_default().chars().take(NAME_BYTES).collect();
         format!("{name}.{:x}", self.at.as_nanosecond())
@@ -101,7 +102,8 @@ impl Event {
         self.involved.get(name).and_then(Value::as_str).filter(|part| !part.is_empty())
     }
 
-    /// What tells involved objects apart; no version, which changes under the same news.
+    /// Returns a key for the involved object. It excludes the resource version, which can change between identical
+    /// Events.
     fn object(&self) -> String {
         ["apiVersion", "kind", "namespace", "name", "uid"]
             .map(|name| self.part(name).unwrap_or_default())
@@ -109,7 +111,7 @@ impl Event {
     }
 }
 
-/// A reference to an object as events have it.
+/// Returns an object reference for `involvedObject`.
 pub fn involved(object: &Value) -> Value {
     json!({
         "apiVersion": meta::api_version(object), "kind": meta::kind(object), "name": meta::name(object),
@@ -117,7 +119,7 @@ pub fn involved(object: &Value) -> Value {
     })
 }
 
-/// As much of a message as an event holds.
+/// Truncates a message to the API's limit.
 fn shortened(message: &str) -> String {
     const MORE: &str = " ...";
     if message.len() <= NOTE_BYTES {
@@ -126,7 +128,7 @@ fn shortened(message: &str) -> String {
     format!("{}{MORE}", &message[..message.floor_char_boundary(NOTE_BYTES - MORE.len())])
 }
 
-/// The API as a node asks it.
+/// Writes Events through the node's API client.
 #[async_trait]
 impl Sink for Api {
     async fn create(&self, event: &Value) -> Result<Value, ApiError> {

@@ -1,7 +1,7 @@
-//! A collection of the cluster in this node's memory, kept equal to it for ever. Main type: [`Informer`].
+//! An informer: an in-memory copy of a collection that is kept in sync with the cluster.
 //!
-//! One watch with the state at its start; where it ends, another goes on from the newest revision seen, and one that
-//! fell too far behind starts with the state anew. Readers never wait; what is here while no voter answers is the last known.
+//! It starts with a streaming list. When a watch ends, the next one resumes from the last seen revision, or relists if
+//! that revision has expired. Readers never wait. While no voter responds, they see the last known state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -19,19 +19,19 @@ use super::client::Api;
 use super::object::Object;
 use super::wire::News;
 
-/// Wait after a watch that failed; doubles up to [`LONGEST_WAIT`], spread by a random part.
+/// Delay after a failed watch. It doubles up to [`MAX_BACKOFF`], with jitter.
 const FIRST_WAIT: Duration = Duration::from_millis(50);
 
-/// Longest wait after a watch that failed: the cluster is back for this node at most this much later.
+/// Maximum delay after a failed watch, which bounds how late this node notices that the cluster is back.
 const LONGEST_WAIT: Duration = Duration::from_secs(2);
 
-/// Refusals in a row after which it is told: that many are no matter of seconds.
+/// Number of consecutive 403s after which a warning is logged. That many cannot be a brief authorizer lag.
 const REFUSALS_TOLD: u32 = 8;
 
-/// Namespace (empty for kinds without) and name.
+/// The namespace (empty if cluster-scoped) and name.
 pub type Key = (String, String);
 
-/// A collection in memory. Clones share it; the last one dropped ends the watch.
+/// An in-memory copy of a collection. Clones share it, and dropping the last one stops the watch.
 #[derive(Clone)]
 pub struct Informer {
     shared: Arc<Shared>,
@@ -54,7 +54,7 @@ impl Drop for Ending {
 
 struct Shared {
     objects: RwLock<BTreeMap<Key, Object>>,
-    /// Whether the whole collection was seen once.
+    /// Whether the initial list has completed.
     synced: watch::Sender<bool>,
     followers: Mutex<Vec<Weak<Follower>>>,
 }
@@ -65,7 +65,7 @@ struct Follower {
     woken: Notify,
 }
 
-/// Keys whose objects changed; each waits once, so that there are never more than objects.
+/// The keys of changed objects. Each key is queued once, so the queue is bounded by the number of objects.
 pub struct Changes(Arc<Follower>);
 
 impl std::fmt::Debug for Changes {
@@ -75,32 +75,32 @@ impl std::fmt::Debug for Changes {
 }
 
 impl Changes {
-    /// The keys that changed since the last call; waits for the first one.
+    /// Waits for a change, then returns the keys that changed since the last call.
     pub async fn next(&mut self) -> BTreeSet<Key> {
         self.wait().await;
         self.take()
     }
 
-    /// Returns once there are keys, and leaves them.
+    /// Waits until there are changed keys, without taking them.
     pub async fn wait(&self) {
         while self.0.keys.lock().is_empty() {
             self.0.woken.notified().await;
         }
     }
 
-    /// The keys that changed since the last call, if any did.
+    /// Takes the keys that changed since the last call, without waiting.
     pub fn take(&mut self) -> BTreeSet<Key> {
         std::mem::take(&mut *self.0.keys.lock())
     }
 }
 
 impl Informer {
-    /// Starts to follow a collection; `parameters` as in a URL (`fieldSelector`, `labelSelector`).
+    /// Starts watching a collection. `parameters` are query parameters such as `fieldSelector` and `labelSelector`.
     pub fn start(api: Api, kind: &'static Kind, namespace: &str, parameters: &[(&str, &str)]) -> Self {
         Self::start_from(api, kind, namespace, parameters, None)
     }
 
-    /// The same, of a state that is no older than a revision.
+    /// Like [`Self::start`], but the initial state is at least as new as revision `seen`.
     pub fn start_from(
         api: Api,
         kind: &'static Kind,
@@ -119,48 +119,48 @@ impl Informer {
         Self { shared, _task: Arc::new(Ending(tokio::spawn(follow.run()))) }
     }
 
-    /// An object, as last seen.
+    /// Returns the cached object.
     pub fn get(&self, namespace: &str, name: &str) -> Option<Arc<Value>> {
         self.look(&(namespace.to_owned(), name.to_owned()), |object| object.value().clone())
     }
 
-    /// What is made of an object, as last seen. Nothing changes meanwhile.
+    /// Calls `read` on the cached object while holding the read lock.
     pub fn look<T>(&self, key: &Key, look: impl FnOnce(&Object) -> T) -> Option<T> {
         self.shared.objects.read().get(key).map(look)
     }
 
-    /// The first object that is so, as last seen.
+    /// Returns the first cached object that matches the predicate.
     pub fn find(&self, is: impl Fn(&Value) -> bool) -> Option<Arc<Value>> {
         self.shared.objects.read().values().map(Object::value).find(|object| is(object)).cloned()
     }
 
-    /// The objects of a namespace, as last seen.
+    /// Returns the cached objects in a namespace.
     pub fn within(&self, namespace: &str) -> Vec<Arc<Value>> {
         let objects = self.shared.objects.read();
         let from = objects.range((namespace.to_owned(), String::new())..);
         from.take_while(|((of, _), _)| of == namespace).map(|(_, object)| object.value().clone()).collect()
     }
 
-    /// All objects, as last seen.
+    /// Returns all cached objects.
     pub fn list(&self) -> Vec<Arc<Value>> {
         self.shared.objects.read().values().map(Object::value).cloned().collect()
     }
 
-    /// Whether the whole collection was seen once: only then does an absence say anything.
+    /// Returns whether the initial list has completed. Until then, a missing object may still exist.
     pub fn synced(&self) -> bool {
         *self.shared.synced.borrow()
     }
 
-    /// Returns once [`Informer::synced`].
+    /// Waits until [`Informer::synced`] is true.
     pub async fn wait_synced(&self) {
         // The sender lives as long as `self`.
         let _ = self.shared.synced.subscribe().wait_for(|synced| *synced).await;
     }
 
-    /// The keys that change from now on, after all that are there.
+    /// Subscribes to changed keys, starting with all existing ones.
     pub fn changes(&self) -> Changes {
         let follower = Arc::new(Follower::default());
-        // Registered before the keys are read: none falls between.
+        // Register before reading the keys, so that no change is missed.
         self.shared.followers.lock().push(Arc::downgrade(&follower));
         let keys: Vec<Key> = self.shared.objects.read().keys().cloned().collect();
         follower.keys.lock().extend(keys);
@@ -180,23 +180,23 @@ impl Shared {
     }
 }
 
-/// What follows the collection.
+/// The task that lists and watches the collection.
 struct Follow {
     api: Api,
     kind: &'static Kind,
     namespace: String,
     parameters: Vec<(String, String)>,
     shared: Arc<Shared>,
-    /// The newest revision up to which nothing is missing here.
+    /// The latest revision up to which the cache is complete.
     seen: Option<u64>,
-    /// Refusals in a row.
+    /// The number of consecutive 403s.
     refused: u32,
 }
 
 impl Follow {
     async fn run(mut self) {
         let mut wait = FIRST_WAIT;
-        // State at the start is wanted at first, and again after the watch fell behind.
+        // List at the start, and again whenever the watch has fallen too far behind.
         let mut anew = true;
         loop {
             let ended = self.once(anew).await;
@@ -228,9 +228,9 @@ impl Follow {
     fn failed(&mut self, error: &api_common::ApiError, anew: bool, went_well: bool) -> Ended {
         self.refused = if error.code() == 403 { self.refused.saturating_add(1) } else { 0 };
         match self.refused {
-            // Before that the authorizers may not have seen yet what entitles this node.
-            REFUSALS_TOLD => warn!(resource = self.kind.plural, %error, "not followed"),
-            _ => debug!(resource = self.kind.plural, %error, "followed anew"),
+            // Before that, the authorizers may not have seen this node's permission yet.
+            REFUSALS_TOLD => warn!(resource = self.kind.plural, %error, "watch is repeatedly forbidden"),
+            _ => debug!(resource = self.kind.plural, %error, "watch failed; retrying"),
         }
         Ended { anew: anew || error.code() == 410, went_well }
     }
@@ -239,8 +239,8 @@ impl Follow {
         let mut parameters = self.parameters.clone();
         let mut add = |name: &str, value: String| parameters.push((name.to_owned(), value));
         add("allowWatchBookmarks", "true".into());
-        // Zero: as this voter has it, also without a quorum. Never older than what was seen: a voter that lags must not
-        // bring back what is gone.
+        // Zero means whatever the voter has, even without a quorum. Never go below the last seen revision, or a lagging
+        // voter could bring back deleted objects.
         add("resourceVersion", self.seen.unwrap_or(0).to_string());
         if anew {
             add("sendInitialEvents", "true".into());
@@ -249,7 +249,8 @@ impl Follow {
         parameters
     }
 
-    /// Takes news over; `present` are the keys seen while the state at the start still comes. Returns why the watch ends.
+    /// Applies events to the cache. `present` collects the keys seen during the initial list. Returns the error that
+    /// ends the watch, if any.
     fn take(&mut self, news: Vec<News>, present: &mut Option<BTreeSet<Key>>) -> Option<api_common::ApiError> {
         let mut changed = BTreeSet::new();
         let mut failed = None;
@@ -286,7 +287,8 @@ impl Follow {
         failed
     }
 
-    /// The key of an object, its revision noted unless objects of the state at the start, which come in key order.
+    /// Returns an object's key and advances the last seen revision, except during the initial list, which is in key
+    /// order.
     fn note(&mut self, object: &Object) -> Key {
         let (key, revision) = object.identity();
         if let (Some(seen), Some(revision)) = (self.seen, revision)
@@ -307,7 +309,7 @@ impl Follow {
         changed.insert(key);
     }
 
-    /// Forgets what was not in the state at the start.
+    /// Removes the objects that were not in the list.
     fn keep(&self, present: &BTreeSet<Key>, changed: &mut BTreeSet<Key>) {
         self.shared.objects.write().retain(|key, _| {
             let stays = present.contains(key);
@@ -319,10 +321,10 @@ impl Follow {
     }
 }
 
-/// How one watch ended.
+/// The outcome of one watch.
 struct Ended {
-    /// The next one needs the state at its start.
+    /// The next watch must relist.
     anew: bool,
-    /// It had told all of the state.
+    /// The watch had delivered the complete state.
     went_well: bool,
 }

@@ -1,9 +1,9 @@
-//! How a node reads and writes the API as itself: in process where it serves the API, else asking a voter over
-//! `mesh/rpc/1`. Main types: [`Api`], which asks once, and [`Informer`], which keeps a collection equal to the cluster's;
-//! [`events`] tells people what happens.
+//! The API client that a node uses with its own identity. It calls the API in process if the node serves it, and
+//! otherwise calls a voter over `mesh/rpc/1`. [`Api`] makes single requests, [`Informer`] keeps a collection in sync,
+//! and [`events`] records Events.
 //!
-//! A voter answers as the user of the *calling member*, by its proven key: no node can speak as another.
-//! Which of them it may read is decided by the API's own authorization (node authorizer, NodeRestriction, RBAC).
+//! A voter runs each request as the *calling member*, identified by its verified key, so no node can act as another.
+//! The API's normal authorization (node authorizer, NodeRestriction, RBAC) then applies.
 
 pub mod backend;
 pub mod client;

@@ -1,6 +1,7 @@
-//! An object as a node hears of it: JSON that is taken apart only once somebody looks into it. Main type: [`Object`].
+//! A watched object whose JSON is parsed only when needed.
 //!
-//! Each node follows all Services and EndpointSlices, and only passes most of them on. Taken apart they would be six times as large.
+//! Every node watches all Services and EndpointSlices, and only forwards most of them. Parsed, they would take six
+//! times the memory.
 
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
@@ -11,7 +12,7 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use super::Key;
 
-/// See the module.
+/// An object as raw JSON, with a lazily parsed value.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Object {
@@ -36,17 +37,17 @@ struct Metadata<'a> {
 }
 
 impl Object {
-    /// As it was told.
+    /// Returns the raw JSON.
     pub fn json(&self) -> &str {
         self.json.get()
     }
 
-    /// Taken apart, once for all who ask. Null where it is nested more deeply than the API takes.
+    /// Returns the parsed value, which is cached. It is null if the JSON is nested deeper than the API allows.
     pub fn value(&self) -> &Arc<Value> {
         self.value.get_or_init(|| Arc::new(serde_json::from_str(self.json()).unwrap_or_default()))
     }
 
-    /// Its key, and its revision if it has one.
+    /// Returns the object's key and its revision, if it has one.
     pub(super) fn identity(&self) -> (Key, Option<u64>) {
         let Head { metadata } = serde_json::from_str(self.json()).unwrap_or_default();
         ((metadata.namespace, metadata.name), metadata.resource_version.parse().ok())
@@ -72,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_known_by_its_own_metadata_without_being_taken_apart() {
+    fn reads_identity_without_full_parse() {
         let other = json!({ "metadata": { "name": "other" } });
         let rows = [
             (json!({ "name": "a", "namespace": "n", "resourceVersion": "7" }), ("n", "a"), Some(7)),

@@ -1,8 +1,9 @@
-//! How often nodes are told of EndpointSlices. Each follows all of them, so that a rollout would cost a packet for each
-//! change and node. Main type: [`Pace`].
+//! Rate-limits EndpointSlice events to nodes. Every node watches all slices, so a rollout would otherwise cost one
+//! packet per change and node.
 //!
-//! The first change after a quiet time is told at once. Those that follow wait for a moment, which grows with the cluster, and of each object
-//! only the last is told. Services do not wait: a pod that is made after one is to have its variables.
+//! The first change after an idle period is sent immediately. Later ones are batched for a delay that grows with the
+//! cluster, and only the last change of each object is sent. Services are not delayed, because a pod created after a
+//! Service must get its environment variables.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -10,26 +11,26 @@ use std::time::Duration;
 
 use api_common::request::Change;
 
-/// The pause for each watch that is paced at this voter. With three voters that is a millisecond for each node.
+/// The delay added per rate-limited watch on this voter. With three voters, this is one millisecond per node.
 const PAUSE_PER_WATCH: Duration = Duration::from_millis(3);
 
-/// The longest pause: kube-proxy's `minSyncPeriod`.
+/// The maximum delay, equal to kube-proxy's `minSyncPeriod`.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Each watch that is paced holds a clone.
+/// Counts the rate-limited watches. Each holds a clone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pace(Arc<()>);
 
 impl Pace {
-    /// How long a watch rests after it has told something.
+    /// Returns how long a watch waits after sending a batch.
     pub(super) fn pause(&self) -> Duration {
         let watches = u32::try_from(Arc::strong_count(&self.0)).unwrap_or(u32::MAX);
         (PAUSE_PER_WATCH * watches).min(PAUSE_MAX)
     }
 }
 
-/// Without changes that a later one outdates. The order stays, so that a watch that breaks within them can go on from the last that arrived; and a
-/// bookmark still has before it all that it speaks of.
+/// Removes the changes that a later one supersedes. The order is kept, so a watch that is interrupted can resume from
+/// the last event received, and a bookmark still follows everything that it covers.
 pub(super) fn coalesced(mut changes: Vec<Change>) -> Vec<Change> {
     let mut later = HashSet::with_capacity(changes.len());
     changes.reverse();
@@ -55,7 +56,7 @@ mod tests {
 
     use super::*;
 
-    /// A small letter changes, a capital one goes, `|` is a bookmark.
+    /// A lower-case letter is a modification, an upper-case letter a deletion, and `|` a bookmark.
     fn change((letter, revision): (char, u64)) -> Change {
         let (revision, key) = (Revision(revision), letter.to_lowercase().to_string());
         let record = object::record(object::put(&NODE, key.into(), &json!({})), None, revision).unwrap();
@@ -67,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn of_each_object_the_last_change_before_a_bookmark_is_told() {
+    fn keeps_last_change_of_each_object_before_bookmark() {
         let rows: [(&str, &[u64]); 5] =
             [("", &[]), ("abca", &[1, 2, 3]), ("abA", &[1, 2]), ("Aa", &[1]), ("aa|aba", &[1, 2, 4, 5])];
         for (letters, expect) in rows {
@@ -82,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pause_grows_with_the_watches_up_to_a_second() {
+    fn delay_grows_with_watches_up_to_one_second() {
         let pace = Pace::default();
         for (watches, expect) in [(9, 30), (5000, 1000), (0, 3)] {
             let _open = vec![pace.clone(); watches];

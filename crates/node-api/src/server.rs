@@ -1,4 +1,4 @@
-//! The voter's side: answers a member's questions through the pipeline, as that member's user. Main type: [`Server`].
+//! The voter's side: runs a member's API calls through the pipeline as that member's user.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,30 +20,30 @@ use super::pace::{Pace, coalesced};
 use super::wire::{Call, REQUEST_LIMIT, Reply, Request, Told};
 use supervisor::Error;
 
-/// Questions of all members that are answered at a time, watches included: 3,000 nodes with some 40 watched collections
-/// each (kinds, and the ConfigMaps and Secrets of their pods). Who is one too many asks another voter.
+/// Maximum number of concurrent calls from all members, including watches. Enough for 3,000 nodes with about 40 watches
+/// each (kinds, and their pods' ConfigMaps and Secrets). A member that is over the limit tries another voter.
 const EXCHANGES: usize = 1 << 17;
 
-/// Changes that wait for the end of a pause; more end it.
+/// Maximum number of changes to batch during a delay. Reaching it ends the delay.
 const GATHERED_MAX: usize = 2048;
 
-/// Changes that are encoded without waiting for a turn.
+/// Batches up to this size are encoded without a permit.
 const FEW: usize = 32;
 
-/// News that are sent in one frame, in bytes, unless one alone is larger.
+/// Maximum frame size in bytes, unless a single event is larger.
 const FRAME_BYTES: usize = 256 << 10;
 
-/// The name of a member.
+/// Returns a member's node name.
 pub type NameOf = Arc<dyn Fn(NodeId) -> Option<String> + Send + Sync>;
 
-/// Answers members' questions.
+/// Serves API calls from other members.
 #[derive(Clone)]
 pub struct Server {
     local: Local,
     name_of: NameOf,
     places: Arc<Semaphore>,
     encoded: Arc<Encoded>,
-    /// To encode more than a [`FEW`] changes.
+    /// Permits for encoding batches larger than [`SMALL_BATCH`].
     turns: Arc<Semaphore>,
     pace: Arc<Pace>,
 }
@@ -55,7 +55,7 @@ impl std::fmt::Debug for Server {
 }
 
 impl Server {
-    /// Answers from this API; members' names come from the replicated membership.
+    /// Creates a server for the local API. Member names come from the replicated membership.
     pub fn new(local: Local, name_of: NameOf) -> Self {
         Self {
             local,
@@ -69,23 +69,24 @@ impl Server {
         }
     }
 
-    /// Whether this is for here.
+    /// Returns whether this server handles `method`.
     pub fn serves(method: Method) -> bool {
         [API_CALL, API_WATCH].contains(&method)
     }
 
-    /// Runs one exchange to its end.
+    /// Serves one call until it ends.
     pub fn serve(&self, caller: Caller, method: Method, channel: Channel) -> BoxFuture<'static, ()> {
         let server = self.clone();
         Box::pin(async move {
             let Ok(_place) = server.places.clone().try_acquire_owned() else { return };
             if let Err(error) = server.exchange(caller, method, channel).await {
-                debug!(?caller, ?method, %error, "a member's question ended");
+                debug!(?caller, ?method, %error, "member API call failed");
             }
         })
     }
 
-    /// Where hundreds of members begin anew at once, they take half of the cores: else the agreement would wait behind them all.
+    /// Encodes a batch. Large batches use at most half of the cores, so that Raft is not starved when hundreds of
+    /// members relist at once.
     async fn told(&self, feed: &mut LocalFeed, changes: Vec<Change>) -> Vec<Bytes> {
         let turn = if changes.len() > FEW { self.turns.acquire().await.ok() } else { None };
         let news = changes.into_iter().map(|change| feed.told(change, &self.encoded)).collect();
@@ -96,9 +97,9 @@ impl Server {
     }
 
     async fn exchange(&self, caller: Caller, method: Method, mut channel: Channel) -> Result<(), Error> {
-        let Caller::Member(id, _) = caller else { return Err("only members ask".into()) };
-        let name = (self.name_of)(id).ok_or("this member is unknown here")?;
-        let question = channel.receive_within(REQUEST_LIMIT).await?.ok_or("no question")?;
+        let Caller::Member(id, _) = caller else { return Err("only members may call the API".into()) };
+        let name = (self.name_of)(id).ok_or("the calling member is unknown to this node")?;
+        let question = channel.receive_within(REQUEST_LIMIT).await?.ok_or("no request received")?;
         let call = Call::try_from(serde_json::from_slice::<Request>(&question)?)?;
         let client = self.local.client(call.face, &name);
         match (method == API_WATCH, client) {
@@ -112,7 +113,7 @@ impl Server {
             (true, None) => send(&mut channel, &[Told::Elsewhere]).await?,
             (true, Some(client)) => {
                 let pace = std::ptr::eq(call.kind, &ENDPOINT_SLICE).then(|| Pace::clone(&self.pace));
-                // Boxed, or each watch would keep the room of a request for as long as it lasts.
+                // Boxed, so that a watch does not hold a request-sized future for its whole lifetime.
                 stream(channel, Box::pin(follow(&*client, call)).await, self, pace).await?;
             }
         }
@@ -132,7 +133,7 @@ async fn send(channel: &mut Channel, what: &(impl serde::Serialize + ?Sized)) ->
     Ok(channel.finish().await?)
 }
 
-/// Sends news as they come; the asker's end of its direction ends it.
+/// Streams events until the caller closes its side.
 async fn stream(
     channel: Channel,
     feed: Result<LocalFeed, ApiError>,
@@ -147,7 +148,7 @@ async fn stream(
             return Ok(sender.finish().await?);
         }
     };
-    // The asker knows at once that it is answered, however long the first news take.
+    // Confirm the watch immediately, however long the first events take.
     sender.send(b"[]").await?;
     let mut pause = None;
     loop {
@@ -164,7 +165,8 @@ async fn stream(
     }
 }
 
-/// The changes of a pause, or the first after it. They are read as they come: a watch that lags for long ends.
+/// Returns the changes that arrive during the delay, or else the first ones after it. They are read as they arrive,
+/// because a watch that lags for long is closed.
 async fn gather(feed: &mut LocalFeed, pause: Option<Duration>) -> Option<Vec<Change>> {
     let Some(pause) = pause else { return feed.changes().await };
     let mut gathered = Vec::new();
@@ -181,7 +183,7 @@ async fn gather(feed: &mut LocalFeed, pause: Option<Duration>) -> Option<Vec<Cha
     if gathered.is_empty() { feed.changes().await } else { Some(coalesced(gathered)) }
 }
 
-/// JSON arrays of news, near [`FRAME_BYTES`] each.
+/// Packs events into JSON arrays of about [`FRAME_BYTES`] each.
 fn frames(news: &[Bytes]) -> Vec<Vec<u8>> {
     let mut frames = Vec::new();
     let mut frame = Vec::new();
@@ -207,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn news_travel_in_frames_of_bounded_size() {
+    fn frames_have_bounded_size() {
         let large = json!({ "data": "x".repeat(FRAME_BYTES * 2 / 3) });
         let news =
             [Told::Put(large.clone().into()), Told::Put(large.into()), Told::Bookmark { revision: 1, initial: true }];

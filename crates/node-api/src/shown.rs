@@ -1,14 +1,14 @@
-//! What of an object a part of a node is shown. Main function: [`shown`].
+//! Filters watched objects down to the fields that a node component needs.
 //!
-//! Every node follows all pods of the cluster where there are network policies. What else is in a pod, such as the values of its
-//! variables, is only for the node that runs it. And every node follows all EndpointSlices, of which half is nothing to a proxy: who wrote them, and
-//! the names of pods. No part of a node looks at managed fields.
+//! With network policies, every node watches all pods, but the rest of a pod (such as its environment values) is only
+//! for the node that runs it. Every node also watches all EndpointSlices, half of which (ownership and pod names) a
+//! proxy does not need. No component reads managed fields.
 
 use serde_json::{Map, Value};
 
 use super::wire::Face;
 
-/// A tree of the fields that are shown; one without branches is shown as a whole.
+/// A tree of fields to keep. A field without children is kept whole.
 struct Field(&'static str, &'static [Field]);
 
 const METADATA: Field = Field(
@@ -21,11 +21,11 @@ const CONTAINER: &[Field] = &[Field("restartPolicy", &[]), Field("ports", &[])];
 const POD_SPEC: &[Field] =
     &[Field("hostNetwork", &[]), Field("containers", CONTAINER), Field("initContainers", CONTAINER)];
 
-/// Of pods and namespaces, to who enforces policies.
+/// The fields of pods and namespaces that network policy enforcement needs.
 const FOR_POLICIES: &[Field] =
     &[METADATA, Field("spec", POD_SPEC), Field("status", &[Field("phase", &[]), Field("podIPs", &[])])];
 
-/// The part of an object that this face is shown.
+/// Returns the part of an object that `identity` receives.
 pub(super) fn shown(face: Face, mut object: Value) -> Value {
     let is_policy = object.get("kind").is_some_and(|kind| kind == "NetworkPolicy");
     match face {
@@ -36,7 +36,7 @@ pub(super) fn shown(face: Face, mut object: Value) -> Value {
     object
 }
 
-/// Takes out what no proxy looks at.
+/// Removes what the service proxy does not need.
 fn spare(object: &mut Value) {
     if let Some(metadata) = object.get_mut("metadata") {
         keep(metadata, METADATA.1);
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_enforces_policies_sees_no_more_of_a_pod_than_they_ask() {
+    fn policy_enforcer_sees_only_needed_pod_fields() {
         let pod = json!({
             "kind": "Pod",
             "metadata": { "name": "a", "labels": { "a": "b" }, "annotations": { "secret": "x" }, "resourceVersion": "7" },
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proxy_sees_where_endpoints_are_and_not_whose() {
+    fn proxy_sees_endpoints_without_target_refs() {
         let endpoint = json!({ "addresses": ["10.42.0.2"], "conditions": { "ready": true }, "nodeName": "n1" });
         let slice =
             |endpoint: &Value| json!({ "kind": "EndpointSlice", "metadata": { "name": "a" }, "endpoints": [endpoint] });

@@ -1,5 +1,6 @@
-//! What crosses `mesh/rpc/1` between a node and a voter: [`Request`] there, [`Reply`] or a stream of [`Told`] back.
-//! JSON with a version, since objects are JSON; one frame each. Fields are only added, and a sample of each version must decode for ever.
+//! The `mesh/rpc/1` messages between a node and a voter: a [`Request`], answered by a [`Reply`] or a stream of
+//! [`WireEvent`]. Each is one frame of versioned JSON. Fields may only be added, and a sample of every version must
+//! always decode.
 
 use api::kinds::{self, Kind};
 use api::status::Status;
@@ -12,28 +13,28 @@ use serde_json::Value;
 
 use super::object::Object;
 
-/// Version of what this file describes.
+/// The version of this wire format.
 pub const VERSION: u32 = 1;
 
-/// Largest question, in bytes: an object of the API's largest size and its options.
+/// Maximum request size in bytes: the largest API object plus its options.
 pub const REQUEST_LIMIT: usize = 4 << 20;
 
-/// As whom a node speaks.
+/// The identity with which a node calls the API.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Face {
-    /// Its kubelet: `system:node:<name>`.
+    /// The kubelet, `system:node:<name>`.
     #[default]
     Kubelet,
-    /// Its service proxy: `system:kube-proxy`, which reads Services and EndpointSlices of the whole cluster.
+    /// The service proxy, `system:kube-proxy`, which reads all Services and EndpointSlices.
     Proxy,
-    /// What enforces network policies: `system:network-policy`, which follows policies, namespaces and pods of the whole cluster. It
-    /// is shown what policies ask of them, and nothing else.
+    /// The network policy enforcer, `system:network-policy`, which watches all policies, namespaces and pods. It
+    /// receives only the fields that policies need.
     Policies,
 }
 
 impl Face {
-    /// The user, for the node of this name.
+    /// Returns the user of this identity on `node`.
     pub fn user(self, node: &str) -> User {
         match self {
             Self::Kubelet => User::node(node),
@@ -42,7 +43,7 @@ impl Face {
         }
     }
 
-    /// Field manager of what it writes.
+    /// Returns the field manager of its writes.
     pub fn agent(self) -> &'static str {
         match self {
             Self::Kubelet => "kubelet",
@@ -52,31 +53,31 @@ impl Face {
     }
 }
 
-/// A question, before it is known where it is answered.
+/// An API call, independent of where it is executed.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// As whom.
+    /// The caller's identity.
     pub face: Face,
-    /// What is done.
+    /// The API verb.
     pub verb: Verb,
-    /// To which kind.
+    /// The kind.
     pub kind: &'static Kind,
-    /// In which namespace; empty for all, and for kinds without.
+    /// The namespace. Empty for all namespaces and for cluster-scoped kinds.
     pub namespace: String,
-    /// To which object; empty for the collection.
+    /// The object name. Empty for a collection.
     pub name: String,
-    /// To which part of it, such as `status`; empty for the whole.
+    /// The subresource, such as `status`, or empty.
     pub part: String,
-    /// As in a URL.
+    /// The query parameters.
     pub parameters: Vec<(String, String)>,
-    /// How a patch is written.
+    /// The patch format.
     pub patch: PatchType,
-    /// What is sent along; null if nothing.
+    /// The request body, or null.
     pub body: Value,
 }
 
 impl Call {
-    /// A question without part, parameters and body.
+    /// Creates a call without a subresource, parameters or body.
     pub fn new(verb: Verb, kind: &'static Kind, namespace: &str, name: &str) -> Self {
         Self {
             face: Face::Kubelet,
@@ -117,54 +118,54 @@ pub struct Request {
     body: Value,
 }
 
-/// The answer to [`net::calls::API_CALL`].
+/// The response to [`net::calls::API_CALL`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Reply {
-    /// Done; an object, or a `List` of them.
+    /// Success, with an object or a `List`.
     Done(Value),
-    /// Not done.
+    /// An API error.
     Refused(Box<Status>),
-    /// This node serves no API just now: ask another.
+    /// This node is not serving the API. Try another.
     Elsewhere,
 }
 
-/// One piece of the answer to [`net::calls::API_WATCH`].
+/// One event in the response to [`net::calls::API_WATCH`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Told {
-    /// It is there, like this.
+    /// The object was added or modified.
     Put(Object),
-    /// It is gone, or wanted no longer; as it was.
+    /// The object was deleted or no longer matches. Holds its last state.
     Gone(Object),
-    /// Nothing up to this revision was missed; `initial` ends the state at the start.
+    /// All changes up to a revision have been delivered.
     Bookmark {
-        /// Up to where.
+        /// The revision reached.
         revision: u64,
-        /// Does it end the state at the start?
+        /// Whether this bookmark ends the initial list.
         initial: bool,
     },
-    /// The last one: why it ends.
+    /// The watch failed. This is the last event.
     Failed(Box<Status>),
-    /// This node serves no API just now: ask another.
+    /// This node is not serving the API. Try another.
     Elsewhere,
 }
 
-/// One piece of news of a collection, in memory.
+/// A watch event.
 #[derive(Clone, Debug)]
 pub enum News {
-    /// It is there, like this.
+    /// The object was added or modified.
     Put(Object),
-    /// It is gone, or wanted no longer; as it was.
+    /// The object was deleted or no longer matches. Holds its last state.
     Gone(Object),
-    /// See [`Told::Bookmark`].
+    /// See [`WireEvent::Bookmark`].
     Bookmark {
-        /// Up to where.
+        /// The revision reached.
         revision: u64,
-        /// Does it end the state at the start?
+        /// Whether this bookmark ends the initial list.
         initial: bool,
     },
-    /// The last one: why it ends.
+    /// The watch failed. This is the last event.
     Failed(ApiError),
 }
 
@@ -179,18 +180,18 @@ impl From<News> for Told {
     }
 }
 
-/// Why a question cannot be understood.
+/// An error decoding a request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    /// It is of a later release.
-    #[error("version {0} of this question is unknown to this release: upgrade this node")]
+    /// The request is from a newer release.
+    #[error("request version {0} is unknown to this release: upgrade this node")]
     Version(u32),
-    /// It names something unknown here.
+    /// The request names something that this node does not know.
     #[error("{what} {value:?} is unknown to this node")]
     Unknown {
-        /// As `verb`.
+        /// The field, such as `verb`.
         what: &'static str,
-        /// What it says.
+        /// The unknown value.
         value: String,
     },
 }
@@ -257,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_come_back_and_the_sample_of_version_1_decodes() {
+    fn requests_round_trip_and_version_1_sample_decodes() {
         let mut call = Call::new(Verb::Patch, &kinds::node::NODE, "", "n1");
         (call.part, call.patch, call.body) = ("status".into(), PatchType::StrategicPatch, json!({ "a": 1 }));
         let sample = r#"{"version":1,"face":"kubelet","verb":"patch","group":"","apiVersion":"v1","plural":"nodes","namespace":"","name":"n1","part":"status","parameters":[],"patch":"strategic","body":{"a":1}}"#;
@@ -269,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_keep_their_form() {
+    fn response_format_is_stable() {
         let check = |told: Told, text: &str| {
             assert_eq!(serde_json::to_string(&told).unwrap(), text);
             assert_eq!(serde_json::from_str::<Told>(text).unwrap(), told);
@@ -281,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unknown_is_named() {
+    fn errors_name_the_unknown_value() {
         let request = Request { version: 9, ..Request::from(&Call::new(Verb::Get, &kinds::node::NODE, "", "")) };
         assert_eq!(Call::try_from(request.clone()).unwrap_err(), WireError::Version(9));
         let request = Request { version: 1, plural: "gadgets".into(), ..request };

@@ -1,4 +1,4 @@
-//! A node's questions through the real pipeline: in process, and through voters that come and go.
+//! Tests of a node's calls through the real pipeline, in process and through voters that come and go.
 
 #![allow(clippy::unwrap_used, reason = "test helpers panic on failure")]
 
@@ -32,7 +32,7 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
     timeout(PATIENCE, waited).await.unwrap_or_else(|_| panic!("{what}"));
 }
 
-/// The same in process and through a voter.
+/// Checks the behavior that is the same in process and through a voter.
 async fn check(api: Api) {
     let made = api.create(&NODE, "", &node("n1")).await.unwrap();
     assert_ne!(made["metadata"]["uid"], Value::Null);
@@ -47,36 +47,36 @@ async fn check(api: Api) {
     let listed = api.list(&NODE, "", &[("fieldSelector", "metadata.name=n1")]).await.unwrap();
     assert_eq!(listed["items"].as_array().map(Vec::len), Some(1));
     assert_eq!(api.of(Face::Proxy).list(&NODE, "", &[]).await.unwrap()["kind"], "NodeList");
-    // It follows, where it is shown what policies ask, and may not list.
+    // The network policy identity may watch pods but not list them.
     assert_eq!(api.of(Face::Policies).list(&POD, "", &[]).await.unwrap_err().code(), 403);
     let pods = Informer::start(api.of(Face::Policies), &POD, "", &[]);
     timeout(PATIENCE, pods.wait_synced()).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_node_asks_as_itself_in_process() {
+async fn node_calls_as_itself_in_process() {
     check(Cluster::start().await.here()).await;
 }
 
 #[tokio::test]
-async fn a_node_asks_as_itself_through_a_voter_and_passes_one_that_serves_nothing() {
+async fn node_calls_as_itself_through_voter_and_skips_unavailable_one() {
     let cluster = Cluster::start().await;
     check(Line::new(vec![None, Some(cluster.server.clone())]).api()).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_voter_is_told_as_503() {
+async fn returns_503_without_voters() {
     let error = Line::new(vec![None]).api().get(&NODE, "", "n1").await.unwrap_err();
     assert_eq!(error.code(), 503, "{error}");
 }
 
 #[tokio::test]
-async fn a_mirror_follows_over_the_loss_of_voters_and_forgets_what_went_meanwhile() {
+async fn informer_survives_voter_loss_and_drops_deleted_objects() {
     let cluster = Cluster::start().await;
     let create = async |name: &str| cluster.create(&CONFIG_MAP, "default", &map(name, "v")).await;
     create("a").await;
     create("b").await;
-    // The administrator's own eyes: a node may not see all ConfigMaps.
+    // Check as the administrator, because a node may not see all ConfigMaps.
     let line = Line::new(vec![Some(cluster.server.clone()), Some(cluster.server.clone())]);
     let informer = Informer::start(line.api().of(Face::Proxy), &NODE, "", &[]);
     timeout(PATIENCE, informer.wait_synced()).await.unwrap();
@@ -95,7 +95,7 @@ async fn a_mirror_follows_over_the_loss_of_voters_and_forgets_what_went_meanwhil
     let (changed, _) = (timeout(PATIENCE, changes.next()).await.unwrap(), ());
     assert!(changed.contains(&(String::new(), "n1".to_owned())));
     assert!(informer.get("", "n2").is_some() && informer.synced());
-    // With no voter what was known stays.
+    // Without a voter, the cache keeps its contents.
     line.set(1, None);
     line.cut();
     assert_eq!(informer.list().len(), 1);
@@ -105,7 +105,7 @@ async fn a_mirror_follows_over_the_loss_of_voters_and_forgets_what_went_meanwhil
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_a_slice_that_changes_all_the_time_a_node_hears_the_last() {
+async fn node_receives_last_version_of_busy_slice() {
     let cluster = Cluster::start().await;
     let api = Line::new(vec![Some(cluster.server.clone())]).api().of(Face::Proxy);
     let mut slice = json!({

@@ -1,4 +1,5 @@
-//! What is in the binary: every crate with its version and licence. Spec: <https://cyclonedx.org/docs/1.6/json/>.
+//! The software bill of materials: every crate in the binary with its version and licence. See
+//! <https://cyclonedx.org/docs/1.6/json/>.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,14 +10,14 @@ use serde_json::{Value, json};
 
 use crate::Release;
 
-/// The bill of materials of `mesh`, from cargo's own account of this checkout.
+/// Builds the SBOM of `mesh` from `cargo metadata`.
 pub(crate) fn of(root: &Path, release: &Release) -> Result<Vec<u8>> {
     let target = format!("{}-unknown-linux-gnu", release.processor);
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["metadata", "--locked", "--format-version", "1", "--filter-platform", &target]);
     let answer = cargo.current_dir(root).output().context("cannot run cargo")?;
     ensure!(answer.status.success(), "cargo metadata failed: {}", String::from_utf8_lossy(&answer.stderr));
-    let bill = bill(&serde_json::from_slice(&answer.stdout)?, &release.version).context("cargo told of no mesh")?;
+    let bill = bill(&serde_json::from_slice(&answer.stdout)?, &release.version).context("cargo metadata has no package named mesh")?;
     Ok(serde_json::to_vec_pretty(&bill)?)
 }
 
@@ -35,7 +36,7 @@ fn bill(metadata: &Value, version: &str) -> Option<Value> {
     }))
 }
 
-/// What the package with this id is made of, itself included; not what only builds or tests it.
+/// Returns a package and its transitive dependencies, excluding build and dev dependencies.
 fn needed<'a>(metadata: &'a Value, id: &'a str) -> Option<BTreeSet<&'a str>> {
     let nodes = metadata["resolve"]["nodes"].as_array()?;
     let (mut needed, mut open) = (BTreeSet::new(), vec![id]);
@@ -64,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_only_tests_need_is_not_in_the_binary() {
+    fn excludes_dev_dependencies() {
         let package = |name: &str, source: Value| json!({ "id": name, "name": name, "version": "1.0.0", "license": "MIT", "source": source });
         let edge = |name: &str, kind: Value| json!({ "pkg": name, "dep_kinds": [{ "kind": kind }] });
         let metadata = json!({

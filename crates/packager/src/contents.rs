@@ -1,4 +1,4 @@
-//! What is installed: each file with its place, the same in every package. Main type: [`Contents`].
+//! The installed files and their paths, which are the same in every package format.
 
 use std::fs;
 use std::path::Path;
@@ -6,10 +6,10 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-/// Where the units of a checkout expect the binary, and where packages put it.
+/// The binary's path in the checkout's systemd units, and its path in packages.
 const PLACES: (&str, &str) = ("/usr/local/bin/mesh", "/usr/bin/mesh");
 
-/// Files of the checkout: from where, to where.
+/// Files from the checkout: source and destination.
 const FILES: &[(&str, &str)] = &[
     ("packaging/mesh.service", "usr/lib/systemd/system/mesh.service"),
     ("packaging/mesh-dataplane.service", "usr/lib/systemd/system/mesh-dataplane.service"),
@@ -20,52 +20,51 @@ const FILES: &[(&str, &str)] = &[
     ("LICENSE", "usr/share/doc/mesh/copyright"),
 ];
 
-/// Scripts for shells: which, to where.
+/// Shell completions: shell and destination.
 const COMPLETIONS: &[(&str, &str)] = &[
     ("bash", "usr/share/bash-completion/completions/mesh"),
     ("zsh", "usr/share/zsh/vendor-completions/_mesh"),
     ("fish", "usr/share/fish/vendor_completions.d/mesh.fish"),
 ];
 
-/// One file.
+/// A file to install.
 #[derive(Clone, Debug)]
 pub(crate) struct File {
-    /// Its place, without the leading slash.
+    /// The path, without a leading slash.
     pub(crate) path: String,
-    /// Its permissions.
+    /// The permissions.
     pub(crate) mode: u32,
-    /// Its bytes.
+    /// The contents.
     pub(crate) content: Vec<u8>,
 }
 
 impl File {
-    /// A file.
     pub(crate) fn new(path: impl Into<String>, mode: u32, content: Vec<u8>) -> Self {
         Self { path: path.into(), mode, content }
     }
 
-    /// Whether users change it, so that an upgrade must keep it.
+    /// Returns whether it is a configuration file, which upgrades must preserve.
     pub(crate) fn is_setting(&self) -> bool {
         self.path.starts_with("etc/")
     }
 }
 
-/// What runs when a package comes and goes; shell, without the first line.
+/// The maintainer scripts, as shell code without a shebang.
 #[derive(Clone, Debug)]
 pub(crate) struct Scripts {
-    /// After it was installed or upgraded.
+    /// Runs after an install or upgrade.
     pub(crate) installed: String,
-    /// Before it is removed.
+    /// Runs before removal.
     pub(crate) removing: String,
-    /// After it was removed.
+    /// Runs after removal.
     pub(crate) removed: String,
-    /// Before it is removed, where it may be purged later.
+    /// Runs before removal, in formats that support a later purge.
     pub(crate) keeping: String,
-    /// After it was purged.
+    /// Runs after a purge.
     pub(crate) purged: String,
 }
 
-/// Everything that a package holds, in the order of paths.
+/// All contents of a package, sorted by path.
 #[derive(Clone, Debug)]
 pub(crate) struct Contents {
     pub(crate) files: Vec<File>,
@@ -73,10 +72,10 @@ pub(crate) struct Contents {
 }
 
 impl Contents {
-    /// Reads the checkout at `root`, and asks the binary for its completions and manual.
+    /// Reads the checkout at `root`, and runs the binary to generate completions and manual pages.
     ///
     /// # Errors
-    /// Where a file is missing or the binary does not run here.
+    /// Fails if a file is missing or the binary cannot run on this machine.
     pub(crate) fn gather(root: &Path, binary: &Path, native: Option<&Path>) -> Result<Self> {
         let native = native.unwrap_or(binary);
         let mut files = vec![File::new("usr/bin/mesh", 0o755, read(binary)?)];
@@ -101,7 +100,7 @@ impl Contents {
         Ok(Self { files, scripts })
     }
 
-    /// The folders that hold the files, parents first.
+    /// Returns the directories that contain the files, parents first.
     pub(crate) fn folders(&self) -> Vec<String> {
         let parents = self.files.iter().flat_map(|file| Path::new(&file.path).ancestors().skip(1));
         let mut folders: Vec<String> = parents.map(|path| path.display().to_string()).collect();
@@ -127,7 +126,7 @@ fn ask(binary: &Path, arguments: &[&str]) -> Result<Vec<u8>> {
     let binary = fs::canonicalize(binary).with_context(|| format!("cannot find {}", binary.display()))?;
     let answer = Command::new(&binary).args(arguments).output();
     let answer =
-        answer.with_context(|| format!("{} does not run here: name one that does with --native", binary.display()))?;
+        answer.with_context(|| format!("cannot run {} on this machine: pass a native binary with --native", binary.display()))?;
     ensure!(
         answer.status.success(),
         "mesh {} failed: {}",
@@ -144,7 +143,7 @@ fn read(path: &Path) -> Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn folders_come_before_what_they_hold() {
+    fn parent_directories_come_first() {
         let (_, contents) = crate::sample();
         assert_eq!(contents.folders(), ["etc", "etc/default", "usr", "usr/bin"]);
     }

@@ -1,15 +1,15 @@
-//! Packages of Debian and Ubuntu. Spec: deb(5), <https://www.debian.org/doc/debian-policy/>.
+//! Builds packages for Debian and Ubuntu. See deb(5) and <https://www.debian.org/doc/debian-policy/>.
 
 use anyhow::Result;
 
 use crate::contents::{Contents, File};
 use crate::{DESCRIPTION, MAINTAINER, Release, SUMMARY, tarball};
 
-/// What a node cannot do without: a C library as old as that of Debian 12, and what runs containers.
+/// A node's runtime dependencies: a C library no newer than Debian 12's, and the container and network tools.
 const DEPENDS: &str =
     "libc6 (>= 2.34), containerd (>= 1.6) | containerd.io, runc | containerd.io, nftables, iproute2, ca-certificates";
 
-/// The file's name.
+/// Returns the package's file name.
 pub(crate) fn name(release: &Release) -> String {
     format!("mesh_{}_{}.deb", release.version, architecture(release))
 }
@@ -22,7 +22,7 @@ fn architecture(release: &Release) -> &str {
     }
 }
 
-/// The package.
+/// Builds the package.
 pub(crate) fn package(release: &Release, contents: &Contents) -> Result<Vec<u8>> {
     let control = tarball::archive(release.time, &[], &control(release, contents))?;
     let data = tarball::archive(release.time, &contents.folders(), &contents.files)?;
@@ -47,7 +47,7 @@ fn control(release: &Release, contents: &Contents) -> Vec<File> {
     );
     let settings = contents.files.iter().filter(|file| file.is_setting()).map(|file| format!("/{}\n", file.path));
     let scripts = &contents.scripts;
-    // dpkg says why it calls: an upgrade removes the old files, but not the package.
+    // dpkg passes the reason as the first argument. An upgrade removes the old files but not the package.
     let removing = format!("[ \"$1\" = remove ] || exit 0\n{}{}", scripts.removing, scripts.keeping);
     let removed = format!("{}[ \"$1\" = purge ] || exit 0\n{}", scripts.removed, scripts.purged);
     let text = |name: &str, text: String| File::new(name, 0o644, text.into_bytes());
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_package_has_its_three_parts_in_order() {
+    fn package_has_three_members_in_order() {
         let (release, contents) = crate::sample();
         let bytes = package(&release, &contents).expect("packed");
         let mut archive = ar::Archive::new(bytes.as_slice());
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn data_go_by_a_purge_alone() {
+    fn only_purge_removes_data() {
         let (release, contents) = crate::sample();
         let control = control(&release, &contents);
         let said = |script: &str, reason: &str| {
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_kept_by_an_upgrade() {
+    fn upgrade_preserves_config_files() {
         let (release, contents) = crate::sample();
         let control = control(&release, &contents);
         let settings = control.iter().find(|file| file.path == "conffiles").expect("a list");

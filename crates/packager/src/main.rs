@@ -1,5 +1,5 @@
-//! Makes what users install from a built `mesh`: packages for Debian and for RPM, a tarball, a list of what is in it (SBOM), and
-//! checksums. `cargo xtask package` calls it. The same binary and time give the same bytes.
+//! Builds the release artifacts from a `mesh` binary: Debian and RPM packages, a tarball, an SBOM and checksums.
+//! `cargo xtask package` runs it. The output is reproducible for the same binary and timestamp.
 
 mod bill;
 mod contents;
@@ -15,33 +15,33 @@ use clap::Parser;
 use contents::Contents;
 use sha2::{Digest, Sha256};
 
-/// Makes packages of a built mesh.
+/// Build packages from a mesh binary.
 #[derive(Debug, Parser)]
 struct Options {
-    /// The binary
+    /// The binary to package
     #[arg(long)]
     binary: PathBuf,
-    /// One of the same release that runs here, where the first is for another processor
+    /// A binary of the same version that runs on this machine, if --binary is for another architecture
     #[arg(long)]
     native: Option<PathBuf>,
-    /// Its processor, as `uname -m` tells it
+    /// The binary's architecture, as `uname -m` prints it
     #[arg(long, default_value = std::env::consts::ARCH)]
     processor: String,
-    /// The version to tell, where it is not this release's
+    /// Override the package version
     #[arg(long, default_value = env!("CARGO_PKG_VERSION"))]
     version: String,
-    /// The checkout that it was built from
+    /// The checkout that the binary was built from
     #[arg(long, default_value = ".")]
     root: PathBuf,
-    /// When its newest change was made, in seconds since 1970: the time of all files
+    /// The timestamp of all files, in seconds since the Unix epoch. Usually the time of the last commit
     #[arg(long, env = "SOURCE_DATE_EPOCH")]
     time: u32,
-    /// Where the packages go
+    /// The output directory
     #[arg(long)]
     output: PathBuf,
 }
 
-/// What all packages tell of themselves.
+/// The metadata that all packages share.
 #[derive(Clone, Debug)]
 struct Release {
     version: String,
@@ -49,14 +49,14 @@ struct Release {
     time: u32,
 }
 
-/// What it is, in a line.
+/// The one-line package summary.
 const SUMMARY: &str = "Kubernetes cluster with no masters";
 
-/// What it is, in a paragraph.
-const DESCRIPTION: &str = "Every machine runs the same program and serves the Kubernetes API; any of them may die. \
-    Found a cluster with `mesh up`, add machines with `mesh join`.";
+/// The package description.
+const DESCRIPTION: &str = "Every machine runs the same binary and serves the Kubernetes API, and any machine may fail. Create a cluster \
+ with `mesh up` and add machines with `mesh join`.";
 
-/// Who answers for the packages.
+/// The package maintainer.
 const MAINTAINER: &str = "The Mesh authors";
 
 fn main() -> Result<()> {
@@ -71,7 +71,7 @@ fn main() -> Result<()> {
         (format!("{name}-{}-linux.tar.gz", release.processor), tarball::package(&release, &contents)?),
         (format!("{name}.cdx.json"), bill::of(&options.root, &release)?),
     ];
-    fs::create_dir_all(&options.output).with_context(|| format!("cannot make {}", options.output.display()))?;
+    fs::create_dir_all(&options.output).with_context(|| format!("cannot create {}", options.output.display()))?;
     let mut sums = String::new();
     for (name, bytes) in &made {
         fs::write(options.output.join(name), bytes).with_context(|| format!("cannot write {name}"))?;
@@ -86,7 +86,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Contents for tests: a program, a setting, a page.
+/// Returns sample contents for tests: a binary and a configuration file.
 #[cfg(test)]
 fn sample() -> (Release, Contents) {
     let release = Release { version: "1.2.3".into(), processor: "x86_64".into(), time: 1_600_000_000 };

@@ -1,4 +1,4 @@
-//! Packages of Fedora, Red Hat, SUSE and their kin.
+//! Builds packages for Fedora, Red Hat, SUSE and related distributions.
 
 use anyhow::Result;
 use rpm::{BuildConfig, CompressionWithLevel, Dependency, FileOptions, PackageBuilder};
@@ -6,22 +6,22 @@ use rpm::{BuildConfig, CompressionWithLevel, Dependency, FileOptions, PackageBui
 use crate::contents::{Contents, File};
 use crate::{DESCRIPTION, MAINTAINER, Release, SUMMARY};
 
-/// As `deb::DEPENDS`, by the names of Fedora and Red Hat. Docker's `containerd.io` provides the first two; where SUSE calls a package
-/// otherwise, it provides these.
+/// The same dependencies as the Debian package, under their Fedora and Red Hat names. Docker's `containerd.io` provides
+/// the first two. SUSE packages with other names also provide these.
 const REQUIRES: &[&str] = &["containerd", "runc", "nftables", "iproute", "ca-certificates"];
 
-/// Where shells look elsewhere than on Debian.
+/// Paths that differ from Debian's.
 const PLACES: &[(&str, &str)] = &[("usr/share/zsh/vendor-completions/", "usr/share/zsh/site-functions/")];
 
-/// A folder that no other package has: without an owner it would stay when this one goes.
+/// A directory that only this package uses. It needs an owner, or it would remain after removal.
 const OWN_FOLDER: &str = "/usr/share/doc/mesh";
 
-/// The file's name.
+/// Returns the package's file name.
 pub(crate) fn name(release: &Release) -> String {
     format!("mesh-{}-1.{}.rpm", release.version, release.processor)
 }
 
-/// The package.
+/// Builds the package.
 pub(crate) fn package(release: &Release, contents: &Contents) -> Result<Vec<u8>> {
     let config = BuildConfig::v4().source_date(release.time).compression(CompressionWithLevel::Gzip(9));
     let mut package = PackageBuilder::new("mesh", &release.version, "Apache-2.0", &release.processor, SUMMARY);
@@ -35,7 +35,7 @@ pub(crate) fn package(release: &Release, contents: &Contents) -> Result<Vec<u8>>
         package.with_file_contents(file.content.clone(), options(file))?;
     }
     let scripts = &contents.scripts;
-    // rpm says how many versions stay: none when it is removed.
+    // rpm passes the number of versions that remain, which is 0 on removal.
     let removing = format!("[ \"$1\" -eq 0 ] || exit 0\n{}", scripts.removing);
     package.post_install_script(scripts.installed.as_str());
     package.pre_uninstall_script(removing).post_uninstall_script(scripts.removed.as_str());
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_package_tells_its_files_and_is_the_same_each_time() {
+    fn package_lists_files_and_is_reproducible() {
         let (release, contents) = crate::sample();
         let bytes = package(&release, &contents).expect("packed");
         assert_eq!(bytes, package(&release, &contents).expect("packed"));

@@ -1,4 +1,4 @@
-//! Compressed tar archives that are the same for the same files.
+//! Builds reproducible gzipped tar archives.
 
 use std::io::{self, Write};
 
@@ -8,7 +8,7 @@ use flate2::{Compression, GzBuilder};
 use crate::Release;
 use crate::contents::{Contents, File};
 
-/// All files beneath a folder named by the release, to be copied to `/`.
+/// Builds a tarball whose top directory is named after the release. Its contents are meant to be copied to `/`.
 pub(crate) fn package(release: &Release, contents: &Contents) -> Result<Vec<u8>> {
     let top = format!("mesh-{}-{}-linux", release.version, release.processor);
     let folders: Vec<String> = contents.folders().iter().map(|folder| format!("{top}/{folder}")).collect();
@@ -17,7 +17,7 @@ pub(crate) fn package(release: &Release, contents: &Contents) -> Result<Vec<u8>>
     archive(release.time, &folders, &files.collect::<Vec<_>>())
 }
 
-/// These folders and files, owned by root, as old as the release.
+/// Archives these directories and files, owned by root and with the given timestamp.
 pub(crate) fn archive(time: u32, folders: &[String], files: &[File]) -> Result<Vec<u8>> {
     let packed = GzBuilder::new().mtime(time).write(Vec::new(), Compression::best());
     let mut archive = tar::Builder::new(packed);
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_files_give_the_same_bytes_and_are_all_there() {
+    fn archive_is_reproducible_and_complete() {
         let (release, contents) = crate::sample();
         let packed = package(&release, &contents).expect("packed");
         assert_eq!(packed, package(&release, &contents).expect("packed"));

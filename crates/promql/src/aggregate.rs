@@ -1,4 +1,4 @@
-//! What is made of many series at once: `sum by (pod) (...)`. Main function: [`run`].
+//! Aggregation operators, such as `sum by (pod) (...)`.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::{
 /// Work of sorting or looking up one value, relative to reading it.
 pub(crate) const SORT_WORK: usize = 8;
 
-/// What is made of the values of a group, and of a number.
+/// Aggregates the values of a group, given the operator's parameter.
 type Fold = fn(&[f64], f64) -> f64;
 
 const FOLDS: &[(&str, Fold)] = &[
@@ -27,25 +27,25 @@ const FOLDS: &[(&str, Fold)] = &[
     ("quantile", quantile),
 ];
 
-/// Those that choose series instead, and whether the largest.
+/// The operators that select series, and whether they select the largest.
 const CHOICES: &[(&str, bool)] = &[("topk", true), ("bottomk", false)];
 
 pub(crate) fn is_known(name: &str) -> bool {
     FOLDS.iter().any(|(known, _)| *known == name) || CHOICES.iter().any(|(known, _)| *known == name)
 }
 
-/// Whether it is told a number, too.
+/// Returns whether the operator takes a parameter.
 pub(crate) fn has_parameter(name: &str) -> bool {
     name == "quantile" || CHOICES.iter().any(|(known, _)| *known == name)
 }
 
-/// How far values are from their mean, squared.
+/// Returns the population variance.
 pub(crate) fn deviation(all: &[f64]) -> f64 {
     let mean = all.iter().sum::<f64>() / all.len() as f64;
     all.iter().map(|value| (value - mean) * (value - mean)).sum::<f64>() / all.len() as f64
 }
 
-/// The value below which this part of all lies.
+/// Returns the quantile `part` of the values.
 pub(crate) fn quantile(all: &[f64], part: f64) -> f64 {
     match part {
         _ if all.is_empty() || part.is_nan() => return f64::NAN,
@@ -60,7 +60,7 @@ pub(crate) fn quantile(all: &[f64], part: f64) -> f64 {
     sorted[low] + (sorted[high] - sorted[low]) * rank.fract()
 }
 
-/// The labels that tell a group.
+/// Returns the labels that identify a series' group.
 fn kept(labels: &Labels, grouping: Option<&Grouping>) -> Labels {
     let keeps = |name: &String| match grouping {
         None => false,
@@ -98,12 +98,12 @@ pub(crate) fn run(run: &Run<'_>, one: &Aggregate, grid: Grid) -> Result<Vec<Row>
     Ok(folded.collect())
 }
 
-/// Leaves each step its so many largest or smallest values; series are in the order of the last step.
+/// Keeps the `count` largest or smallest values at each step. Series are ordered by their value at the last step.
 fn choose(mut rows: Vec<Row>, count: &[f64], largest: bool) -> Vec<Row> {
     let order = |one: f64, other: f64| match (one.is_nan(), other.is_nan()) {
         (false, false) if largest => other.total_cmp(&one),
         (false, false) => one.total_cmp(&other),
-        // What is no number comes last.
+        // NaN sorts last.
         (is, other) => is.cmp(&other),
     };
     for (step, count) in count.iter().enumerate() {

@@ -1,24 +1,24 @@
-//! What a query is made of. Main type: [`Expr`]. Times are milliseconds.
+//! The PromQL syntax tree. Times are in milliseconds.
 
 use api::matcher::Matcher;
 
 use crate::Labels;
 
-/// A part of a query.
+/// An expression.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Expr {
     Number(f64),
     Text(String),
-    /// The newest values of figures.
+    /// An instant vector selector.
     Selector(Selector),
-    /// Their values for so long.
+    /// A range vector selector and its range.
     Range(Selector, i64),
     Subquery(Box<Subquery>),
     Negative(Box<Expr>),
     Binary(Box<Binary>),
     Aggregate(Box<Aggregate>),
     Call(String, Vec<Expr>),
-    /// What rules say of a name.
+    /// A recorded name, expanded to its rules.
     Recorded(Box<Recorded>),
 }
 
@@ -41,13 +41,13 @@ pub(crate) struct ExpandedRule {
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Selector {
-    /// Conditions, the name among them.
+    /// The label matchers, including the metric name.
     pub(crate) matchers: Vec<Matcher>,
-    /// How long before.
+    /// The `offset` modifier.
     pub(crate) offset: i64,
 }
 
-/// An expression for many steps: `rate(a[1m])[1h:5m]`.
+/// A subquery, such as `rate(a[1m])[1h:5m]`.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Subquery {
     pub(crate) expr: Expr,
@@ -61,20 +61,20 @@ pub(crate) struct Binary {
     pub(crate) operator: &'static str,
     pub(crate) left: Expr,
     pub(crate) right: Expr,
-    /// A comparison gives 0 or 1.
+    /// The `bool` modifier: a comparison yields 0 or 1.
     pub(crate) is_bool: bool,
     pub(crate) matching: Option<Grouping>,
     pub(crate) card: Card,
 }
 
-/// Labels that count: `on` and `by`; or those that do not: `ignoring` and `without`.
+/// The labels to include (`on`, `by`) or to exclude (`ignoring`, `without`).
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Grouping {
     pub(crate) is_only: bool,
     pub(crate) labels: Vec<String>,
 }
 
-/// How many series belong to one, and which labels they get of it.
+/// The cardinality of vector matching, with the labels to copy from the "one" side.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Card {
     OneToOne,
@@ -93,7 +93,7 @@ pub(crate) struct Aggregate {
 }
 
 impl Expr {
-    /// The expressions that it is made of.
+    /// Returns the direct subexpressions.
     pub(crate) fn parts(&self) -> Vec<&Self> {
         match self {
             Self::Subquery(one) => vec![&one.expr],
@@ -106,7 +106,7 @@ impl Expr {
         }
     }
 
-    /// The same, to be changed.
+    /// Returns the direct subexpressions mutably.
     pub(crate) fn parts_mut(&mut self) -> Vec<&mut Self> {
         match self {
             Self::Subquery(one) => vec![&mut one.expr],

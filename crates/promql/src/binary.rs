@@ -1,5 +1,6 @@
-//! Two values become one: arithmetic, comparisons, and which series belong together. Main function: [`run`]. Spec:
-//! <https://prometheus.io/docs/prometheus/latest/querying/operators/>.
+//! Binary operators: arithmetic, comparison, set operations and vector matching.
+//!
+//! See <https://prometheus.io/docs/prometheus/latest/querying/operators/>.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +12,9 @@ use crate::{
     series::VALUE_BYTES,
 };
 
-/// Operators by what they are written as.
+/// Operators by their symbol.
 type Operators<T> = &'static [(&'static str, fn(f64, f64) -> T)];
 
-/// Arithmetic.
 const ARITHMETIC: Operators<f64> = &[
     ("+", |one, other| one + other),
     ("-", |one, other| one - other),
@@ -25,7 +25,7 @@ const ARITHMETIC: Operators<f64> = &[
     ("atan2", f64::atan2),
 ];
 
-/// Comparisons: they leave what is so.
+/// Comparison operators, which filter by default.
 const COMPARISONS: Operators<bool> = &[
     ("==", |one, other| one == other),
     ("!=", |one, other| one != other),
@@ -35,11 +35,11 @@ const COMPARISONS: Operators<bool> = &[
     ("<=", |one, other| one <= other),
 ];
 
-/// What is made of two values.
+/// An operation on two values.
 #[derive(Clone, Copy)]
 enum Operation {
     Compute(fn(f64, f64) -> f64),
-    /// As 0 or 1.
+    /// A comparison that yields 0 or 1.
     Tell(fn(f64, f64) -> bool),
     Leave(fn(f64, f64) -> bool),
 }
@@ -54,7 +54,7 @@ impl Operation {
         })
     }
 
-    /// `kept` is what is left where the comparison holds.
+    /// `original` is the result if a filtering comparison holds.
     fn apply(self, one: f64, other: f64, kept: f64) -> Option<f64> {
         match self {
             Self::Compute(compute) => Some(compute(one, other)),
@@ -113,7 +113,7 @@ fn present(rows: impl Iterator<Item = Row>) -> impl Iterator<Item = Row> {
     rows.filter(|row| row.values.iter().any(Option::is_some))
 }
 
-/// The labels by which series belong together.
+/// Returns the labels by which series are matched.
 fn shared(labels: &Labels, matching: Option<&Grouping>) -> Labels {
     let keeps = |name: &String| match matching {
         Some(Grouping { is_only: true, labels }) => labels.contains(name),
@@ -131,7 +131,7 @@ fn grouped(rows: Vec<Row>, matching: Option<&Grouping>) -> BTreeMap<Labels, Vec<
     groups
 }
 
-/// Series of the left with the one of the right that belongs to them; the other way around with `group_right`.
+/// Matches each series on the left with its series on the right, or the reverse for `group_right`.
 fn vectors(
     run: &Run<'_>,
     operation: Operation,
@@ -156,7 +156,7 @@ fn vectors(
             ));
         }
         for row in &rows {
-            // One after the other: each was there when no other was.
+            // These series never overlap in time, so match each in turn.
             for other in ones {
                 let held = run.budget.held();
                 let labels_max = labels_bytes(&row.labels) + labels_bytes(&other.labels);
@@ -178,7 +178,7 @@ fn vectors(
     joined(found.into_iter())
 }
 
-/// Whether two of them are there at once.
+/// Returns whether two of the series have a value at the same step.
 fn overlap(rows: &[Row]) -> bool {
     let steps = rows.first().map_or(0, |row| row.values.len());
     rows.len() > 1 && (0..steps).any(|step| rows.iter().filter(|row| row.values[step].is_some()).count() > 1)
@@ -213,7 +213,7 @@ fn labels(row: &Row, other: &Row, key: &Labels, operation: Operation, told: &Bin
     labels
 }
 
-/// Series with the same labels are one, where they were never there at once.
+/// Merges series with equal labels, provided that they do not overlap in time.
 fn joined(rows: impl Iterator<Item = Row>) -> Result<Vec<Row>, QueryError> {
     let mut all: BTreeMap<Labels, Vec<Option<f64>>> = BTreeMap::new();
     for Row { labels, values } in rows {
@@ -243,7 +243,7 @@ fn sets(told: &Binary, left: Vec<Row>, right: Vec<Row>) -> Result<Vec<Row>, Quer
         }
         steps
     };
-    // Leaves of these what is, or is not, among the others.
+    // Keeps the values that are present (or absent) in `others`.
     let filtered = |rows: Vec<Row>, others: &BTreeMap<Labels, Vec<bool>>, wanted: bool| {
         rows.into_iter()
             .map(|mut row| {

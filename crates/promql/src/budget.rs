@@ -1,4 +1,4 @@
-//! Limits on the work and memory of one query. Main type: [`Budget`].
+//! Limits on the work and memory of one query.
 
 use std::cell::Cell;
 

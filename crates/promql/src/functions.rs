@@ -1,4 +1,6 @@
-//! Functions by their names. Main function: [`run`]. Spec: <https://prometheus.io/docs/prometheus/latest/querying/functions/>.
+//! PromQL functions.
+//!
+//! See <https://prometheus.io/docs/prometheus/latest/querying/functions/>.
 
 use std::collections::BTreeMap;
 
@@ -14,16 +16,16 @@ use crate::{
     window::{self, WINDOWS, Window},
 };
 
-/// The label that has a bucket's upper end.
+/// The label with a bucket's upper bound.
 const BUCKET: &str = "le";
 
 /// Longest label value that `label_replace` or `label_join` may produce. Nested calls would otherwise grow it exponentially.
 const LABEL_BYTES_MAX: usize = 4 << 10;
 
-/// What becomes of a value.
+/// A function of one value.
 type Maths = fn(f64) -> f64;
 
-/// Functions of one value.
+/// The elementwise math functions.
 const MATHS: &[(&str, Maths)] = &[
     ("abs", f64::abs),
     ("ceil", f64::ceil),
@@ -36,16 +38,16 @@ const MATHS: &[(&str, Maths)] = &[
     ("sgn", |value| if value == 0.0 || value.is_nan() { value } else { value.signum() }),
 ];
 
-/// A function and what it is given.
+/// A function name and its arguments.
 struct Call<'a> {
     name: &'a str,
     arguments: &'a [Expr],
 }
 
-/// What becomes of a call.
+/// Evaluates a call.
 type Function = fn(&Run<'_>, &Call<'_>, Grid) -> Result<Value, QueryError>;
 
-/// The others.
+/// The remaining functions.
 const OTHERS: &[(&str, Function)] = &[
     ("absent", absent),
     ("absent_over_time", absent),
@@ -101,7 +103,7 @@ fn text(run: &Run<'_>, call: &Call<'_>, index: usize, grid: Grid) -> Result<Stri
 fn over_time(run: &Run<'_>, call: &Call<'_>, grid: Grid, function: &window::Function) -> Result<Vec<Row>, QueryError> {
     let (name, keeps_name, compute) = function;
     let weight = if *name == "quantile_over_time" { SORT_WORK } else { 1 };
-    // The range is the first or the last of two arguments; the other is a number.
+    // The range vector is the first or second argument, and the other is a scalar.
     let is_range = |argument: &&Expr| matches!(argument, Expr::Range(..) | Expr::Subquery(_));
     let about = call.arguments.iter().find(is_range);
     let about =
@@ -144,7 +146,7 @@ fn windows(points: &[(i64, f64)], grid: Grid, range: i64) -> impl Iterator<Item 
     })
 }
 
-/// 1 where there is nothing, with the labels that it would have had.
+/// Returns 1 at the steps without any value, with the labels of the selector's equality matchers.
 fn absent(run: &Run<'_>, call: &Call<'_>, grid: Grid) -> Result<Value, QueryError> {
     let about = argument(call, 0)?;
     let rows = match call.name {
@@ -185,7 +187,7 @@ fn round(run: &Run<'_>, call: &Call<'_>, grid: Grid) -> Result<Value, QueryError
         Some(to) => run.scalar(to, grid)?.first().copied().unwrap_or(1.0),
         None => 1.0,
     };
-    // Halves go up; by the inverse, since a tenth is no exact number.
+    // Halves round up. Use the inverse, because a value such as 0.1 is not exact.
     let inverse = 1.0 / to;
     distinct(rows.into_iter().map(|row| row.unnamed(|value| (value * inverse + 0.5).floor() / inverse)))
         .map(Value::Vector)
@@ -268,7 +270,7 @@ fn reserve_label(run: &Run<'_>, call: &Call<'_>, name: &str, length: usize) -> R
     run.budget.reserve(name.len() + length)
 }
 
-/// An empty label is none.
+/// Sets a label, or removes it if the value is empty.
 fn set(labels: &mut Labels, name: &str, value: String) {
     if value.is_empty() {
         labels.remove(name);
@@ -277,7 +279,7 @@ fn set(labels: &mut Labels, name: &str, value: String) {
     }
 }
 
-/// A bucket's upper end, and its count at each moment.
+/// A bucket's upper bound and its count at each step.
 type Bucket = (f64, Vec<Option<f64>>);
 
 fn histogram_quantile(run: &Run<'_>, call: &Call<'_>, grid: Grid) -> Result<Value, QueryError> {
@@ -302,18 +304,18 @@ fn histogram_quantile(run: &Run<'_>, call: &Call<'_>, grid: Grid) -> Result<Valu
     Ok(Value::Vector(rows.filter(|row| row.values.iter().any(Option::is_some)).collect()))
 }
 
-/// The value below which this part of all observations lies, as if each bucket were filled evenly. Buckets are upper ends, rising, and how
-/// many lie below each.
+/// Returns the quantile `part` by linear interpolation within a bucket. `buckets` holds ascending upper bounds with
+/// cumulative counts.
 fn within(buckets: &[(f64, f64)], part: f64) -> f64 {
     match (part, buckets) {
         _ if part.is_nan() => return f64::NAN,
         _ if part < 0.0 => return f64::NEG_INFINITY,
         _ if part > 1.0 => return f64::INFINITY,
         (_, [.., _, (end, all)]) if *end == f64::INFINITY && *all > 0.0 => {}
-        // Without a last bucket nobody knows how many there are.
+        // Without a `+Inf` bucket, the total is unknown.
         _ => return f64::NAN,
     }
-    // What was read a moment later may be more than a larger bucket has.
+    // Enforce monotonic counts, because a bucket that was scraped slightly later may exceed a larger one.
     let mut highest = 0.0_f64;
     let buckets: Vec<(f64, f64)> = buckets
         .iter()

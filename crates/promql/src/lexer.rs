@@ -1,11 +1,11 @@
-//! Words of a query. Main function: [`tokens`].
+//! The PromQL lexer.
 
 use crate::QueryError;
 
-/// A word, and where it begins.
+/// A token.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Token {
-    /// A name or a keyword; colons are for what others have worked out.
+    /// An identifier or keyword. Colons appear in the names of recording rules.
     Word(String),
     Number(f64),
     /// Milliseconds.
@@ -15,7 +15,7 @@ pub(crate) enum Token {
     Sign(&'static str),
 }
 
-/// The longer come first.
+/// Longer symbols come first.
 const SIGNS: &[&str] = &[
     "==", "!=", ">=", "<=", "=~", "!~", "(", ")", "{", "}", "[", "]", ",", ":", "+", "-", "*", "/", "%", "^", ">", "<",
     "=", "@",
@@ -32,7 +32,7 @@ const UNITS: &[(&str, i64)] = &[
     ("y", 31_536_000_000),
 ];
 
-/// Takes a query apart; each word with where it begins, from 1.
+/// Splits a query into tokens, each with its position starting at 1.
 pub(crate) fn tokens(query: &str) -> Result<Vec<(usize, Token)>, QueryError> {
     let (mut all, mut rest) = (Vec::new(), query);
     loop {
@@ -48,7 +48,7 @@ pub(crate) fn tokens(query: &str) -> Result<Vec<(usize, Token)>, QueryError> {
             '"' | '\'' | '`' => {
                 text(rest).ok_or_else(|| refuse("unterminated quoted string or unknown escape".to_owned()))?
             }
-            // In a subquery the colon stands alone.
+            // A lone colon belongs to a subquery.
             'a'..='z' | 'A'..='Z' | '_' => word(rest),
             ':' if rest[1..].starts_with(|next: char| next.is_ascii_alphabetic() || next == '_') => word(rest),
             '0'..='9' | '.' => number(rest).ok_or_else(|| refuse("bad number or duration syntax".to_owned()))?,
@@ -103,7 +103,7 @@ fn number(text: &str) -> Option<(Token, usize)> {
     Some((Token::Number(text[..length].parse().ok()?), length))
 }
 
-/// Text in quotes, with Go's escapes but for numbers of characters; in backticks without any.
+/// Lexes a quoted string with Go's escapes (except numeric ones), or a raw string in backticks.
 fn text(from: &str) -> Option<(Token, usize)> {
     let mut all = from.char_indices();
     let (_, quote) = all.next()?;
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn queries_are_taken_apart() {
+    fn tokenizes_queries() {
         let check = |query: &str, expect: &str| {
             let show = |(_, token): &(usize, Token)| match token {
                 Token::Word(word) => word.clone(),

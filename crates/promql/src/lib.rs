@@ -1,8 +1,9 @@
-//! Prometheus' queries over figures that somebody hands in. Main type: [`Query`]. Pure. Spec:
+//! A PromQL engine over series supplied by the caller. It does no I/O. See
 //! <https://prometheus.io/docs/prometheus/latest/querying/basics/>.
 //!
-//! An expression is worked out for all steps of its range at once: labels are looked at once a series, not once a step. Left out, and refused
-//! by name: native histograms, `@`, `timestamp`, parts of dates, `count_values`, experimental functions.
+//! An expression is evaluated for all steps at once, so labels are processed once per series rather than once per step.
+//! Native histograms, `@`, `timestamp`, date functions, `count_values` and experimental functions are not supported,
+//! and the error names them.
 
 mod aggregate;
 mod ast;
@@ -26,24 +27,25 @@ use api::matcher::MatcherError;
 use ast::Expr;
 use run::Run;
 
-/// Why there is no answer.
+/// A query error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QueryError {
-    /// It is no query.
+    /// The query is invalid.
     #[error("invalid parameter \"query\": {0}")]
     Parse(String),
-    /// It is one that is not served.
+    /// The query uses an unsupported feature.
     #[error("{0} is not supported here")]
     Unsupported(String),
-    /// It has no answer for these figures.
+    /// Evaluation failed for these series.
     #[error("{0}")]
     Failed(String),
-    /// It would take too much.
-    #[error("query processing would take too much: ask for less time, fewer series or a larger step")]
+    /// It exceeds the work limit.
+    #[error("query processing would take too much work; use a shorter time range, fewer series or a larger step")]
     TooMuch,
     /// It exceeds the memory limit.
     #[error(
-        "query processing would use more than {} MiB of memory: ask for less time, fewer series or a larger step",
+        "query processing would use more than {} MiB of memory; use a shorter time range, fewer series or a \
+         larger step",
         MEMORY_BYTES_MAX >> 20
     )]
     TooLarge,
@@ -70,15 +72,15 @@ impl From<MatcherError> for QueryError {
 pub struct Query(Expr);
 
 impl Query {
-    /// Reads a query.
+    /// Parses a query.
     ///
     /// # Errors
-    /// Where it is none, or has something that is not served.
+    /// Fails if it is invalid or uses an unsupported feature.
     pub fn parse(text: &str) -> Result<Self, QueryError> {
         parse::parse(text).map(Self)
     }
 
-    /// Whether it asks for a name that rules may have recorded.
+    /// Returns whether the query uses a name that a recording rule could define.
     #[must_use]
     pub fn has_recorded_names(&self) -> bool {
         recorded::has_names(&self.0)
@@ -93,7 +95,7 @@ impl Query {
         recorded::expand(&mut self.0, rules, budget)
     }
 
-    /// The figures that it looks at for such steps.
+    /// Returns the series and time ranges that the query reads for these steps.
     #[must_use]
     pub fn needs(&self, grid: Grid) -> Vec<Need> {
         plan::needs(&self.0, grid)

@@ -1,4 +1,6 @@
-//! Reads a query. Main function: [`parse`]. Grammar: <https://prometheus.io/docs/prometheus/latest/querying/basics/>, by precedence.
+//! A precedence-climbing PromQL parser.
+//!
+//! See <https://prometheus.io/docs/prometheus/latest/querying/basics/>.
 
 use api::matcher::{Matcher, Operator};
 
@@ -18,13 +20,13 @@ const LABEL_LIST_MAX: usize = 64;
 /// Longest range, step or offset, in milliseconds: about 300 years. Sums of nested durations cannot overflow.
 const DURATION_MAX: i64 = 10_000_000_000_000;
 
-/// Parts within one another.
+/// Maximum nesting depth.
 const DEPTH_MAX: usize = 50;
 
-/// Operators of one query: a chain of them is as deep as it is long.
+/// Maximum number of binary operators. A chain of them is as deep as it is long.
 const OPERATORS_MAX: usize = 100;
 
-/// Operators and how closely they bind.
+/// Binary operators and their precedence.
 const OPERATORS: &[(&str, u8)] = &[
     ("or", 1),
     ("and", 2),
@@ -44,13 +46,13 @@ const OPERATORS: &[(&str, u8)] = &[
     (POWER, 6),
 ];
 
-/// From right to left, and closer than a sign.
+/// Right-associative, and binds more tightly than a unary sign.
 const POWER: &str = "^";
 
-/// How closely a sign binds.
+/// The precedence of a unary sign.
 const SIGN: u8 = 5;
 
-/// Reads a query.
+/// Parses a query.
 pub(crate) fn parse(query: &str) -> Result<Expr, QueryError> {
     if query.len() > QUERY_BYTES_MAX {
         return Err(QueryError::Parse(format!("it has more than {QUERY_BYTES_MAX} bytes")));
@@ -98,7 +100,7 @@ impl Rest {
         if self.takes(sign) { Ok(()) } else { Err(self.unexpected(&format!("{sign:?}"))) }
     }
 
-    /// A keyword, whatever its case.
+    /// Consumes a keyword, ignoring case.
     fn takes_word(&mut self, word: &str) -> bool {
         let is_next = matches!(self.next(), Some(Token::Word(next)) if next.eq_ignore_ascii_case(word));
         self.at += usize::from(is_next);
@@ -114,11 +116,11 @@ impl Rest {
         OPERATORS.iter().find(|(known, _)| *known == name).copied()
     }
 
-    /// An expression whose operators bind at least so closely.
+    /// Parses an expression whose operators have at least precedence `least`.
     fn expr(&mut self, least: u8) -> Result<Expr, QueryError> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return Err(self.error(&format!("more than {DEPTH_MAX} parts within one another")));
+            return Err(self.error(&format!("expression is nested more than {DEPTH_MAX} levels deep")));
         }
         let mut left = if self.takes("-") {
             Expr::Negative(Box::new(self.expr(SIGN)?))
@@ -151,7 +153,7 @@ impl Rest {
         let wanted = "an expression";
         let mut expr = match token {
             Some(Token::Number(number)) => self.skipped(Expr::Number(number)),
-            // As Prometheus 3 has it: seconds.
+            // As in Prometheus 3, a duration is a number of seconds.
             Some(Token::Duration(millis)) => self.skipped(Expr::Number(millis as f64 / 1000.0)),
             Some(Token::Text(text)) => self.skipped(Expr::Text(text)),
             Some(Token::Sign("{")) => Expr::Selector(self.selector(None)?),
@@ -186,7 +188,7 @@ impl Rest {
         expr
     }
 
-    /// What begins with a name: an aggregation, a function or figures.
+    /// Parses what starts with a name: an aggregation, a function call or a selector.
     fn named(&mut self, word: String) -> Result<Expr, QueryError> {
         let lower = word.to_ascii_lowercase();
         let is_call = matches!(self.next(), Some(Token::Sign("(")));
@@ -284,7 +286,7 @@ impl Rest {
                         self.at += 1;
                         matchers.push(Matcher { label, operator, value });
                     }
-                    // A name in quotes.
+                    // A quoted metric name.
                     None if matchers.is_empty() => matchers.push(named(label)),
                     None => return Err(self.unexpected("one of =, !=, =~ and !~")),
                 }
@@ -294,7 +296,8 @@ impl Rest {
                 }
             }
         }
-        // One matcher has to ask that a label is there, as `{__name__!=""}` of Grafana's metrics browser does.
+        // At least one matcher must require a label to be present, as `{__name__!=""}` from Grafana's metrics browser
+        // does.
         let is_positive = |one: &Matcher| matches!(one.operator, Operator::Is | Operator::Matches);
         if matchers.iter().all(|one| is_positive(one) == one.value.is_empty()) {
             return Err(self.error("vector selector must contain at least one non-empty matcher"));
@@ -313,7 +316,7 @@ impl Rest {
         Ok(millis)
     }
 
-    /// What follows `[`.
+    /// Parses the range or subquery after `[`.
     fn range(&mut self, expr: Expr) -> Result<Expr, QueryError> {
         let range = self.duration()?;
         if range == 0 {

@@ -1,4 +1,4 @@
-//! What a query looks at. Main function: [`needs`].
+//! Determines which series and time ranges a query reads.
 
 use api::matcher::Matcher;
 
@@ -7,26 +7,26 @@ use crate::{
     ast::{Expr, Selector, Subquery},
 };
 
-/// How long a value counts that is followed by none: Prometheus' own.
+/// The lookback delta, as in Prometheus.
 pub(crate) const LOOKBACK: i64 = 300_000;
 
-/// From one value of an inner query to the next, where it does not say.
+/// The default step of a subquery.
 const STEP_DEFAULT: i64 = 60_000;
 
-/// Figures that a query looks at.
+/// The data that one selector reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Need {
-    /// Which.
+    /// The selector's matchers.
     pub matchers: Vec<Matcher>,
-    /// Milliseconds of Unix time: from then
+    /// The start of the range, in Unix milliseconds.
     pub from: i64,
-    /// up to and with then.
+    /// The end of the range, inclusive.
     pub to: i64,
-    /// How far back each step looks; `None` where it looks elsewhere than just before itself.
+    /// How far back each step reads, or `None` if it also reads at other times, as with an offset or a subquery.
     pub window: Option<i64>,
 }
 
-/// The steps of an inner query: whole multiples of its own step.
+/// Returns the steps of a subquery, which are aligned to multiples of its step.
 pub(crate) fn inner(sub: &Subquery, grid: Grid) -> Grid {
     let step = sub.step.unwrap_or(STEP_DEFAULT).max(1);
     let from = grid.start.saturating_sub(sub.offset).saturating_sub(sub.range);

@@ -17,7 +17,7 @@ use crate::{
 /// The label that holds a series' namespace.
 const NAMESPACE: &str = "namespace";
 
-/// Rules that refer to other rules, in a chain.
+/// Maximum length of a chain of rules that refer to other rules.
 const NESTING_MAX: usize = 8;
 
 /// Depth of the expanded expression, which bounds the stack of every recursive pass over it.
@@ -32,7 +32,7 @@ const TEXT_BYTES_MAX: usize = 256 << 10;
 /// Upper estimate of the memory of a parsed expression, for each byte of its text.
 const PARSED_BYTES_PER_BYTE: usize = 128;
 
-/// A rule: its expression, and labels that its series get.
+/// A rule's expression and the labels that it adds.
 pub type Rule = (String, Labels);
 
 /// A source of recording rules.
@@ -157,7 +157,7 @@ impl Expander<'_> {
         let (count, bytes) = self.usage.entry(at.charged_to.map(str::to_owned)).or_default();
         *count += 1;
         if at.nesting >= NESTING_MAX || *count > RULES_MAX {
-            let why = format!("more than {RULES_MAX} rules, or {NESTING_MAX} within one another, are recorded");
+            let why = format!("the query expands more than {RULES_MAX} rules, or more than {NESTING_MAX} levels of nested rules");
             return Err(QueryError::Failed(format!("{name}: {why}")));
         }
         if *bytes + text.len() > TEXT_BYTES_MAX {

@@ -1,4 +1,4 @@
-//! Works out expressions. Main type: [`Run`].
+//! The expression evaluator.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -18,15 +18,15 @@ use crate::{
 /// Work of testing one series against one matcher.
 const MATCH_WORK: usize = 4;
 
-/// Figures over a range before each step.
+/// A range vector.
 pub(crate) struct Matrix<'a> {
     pub(crate) series: Vec<Cow<'a, Series>>,
-    /// How far each step looks back, and from where.
+    /// How far each step looks back. `back` is the offset.
     pub(crate) range: i64,
     pub(crate) back: i64,
 }
 
-/// One run of a query.
+/// The state of one query evaluation.
 pub(crate) struct Run<'a> {
     figures: &'a [Series],
     pub(crate) budget: &'a Budget,
@@ -95,7 +95,7 @@ impl<'a> Run<'a> {
             Expr::Binary(one) => binary::run(self, one, grid),
             Expr::Call(name, arguments) => functions::run(self, name, arguments, grid),
             Expr::Range(..) | Expr::Subquery(_) => {
-                Err(QueryError::Parse("an instant vector is expected, not a range: ask for its rate(), say".to_owned()))
+                Err(QueryError::Parse("an instant vector is expected, not a range; use a function such as rate()".to_owned()))
             }
         }
     }
@@ -164,7 +164,7 @@ impl<'a> Run<'a> {
         Ok(chosen)
     }
 
-    /// For each step the newest value, unless it is too old.
+    /// Returns the latest value at each step, within the lookback delta.
     fn newest(&self, selector: &Selector, grid: Grid) -> Result<Vec<Row>, QueryError> {
         let mut rows = Vec::new();
         for series in self.chosen(selector)? {
@@ -180,7 +180,7 @@ impl<'a> Run<'a> {
         Ok(rows)
     }
 
-    /// What a function over a range is about.
+    /// Evaluates the range vector argument of a function.
     pub(crate) fn matrix(&self, expr: &Expr, grid: Grid) -> Result<Matrix<'a>, QueryError> {
         match expr {
             Expr::Range(selector, range) => Ok(Matrix {
@@ -202,7 +202,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Figures as they were taken, within the range before one step.
+    /// Returns the raw samples in the range before a single step.
     pub(crate) fn points(&self, expr: &Expr, grid: Grid) -> Result<Vec<Series>, QueryError> {
         let Matrix { series, range, back } = self.matrix(expr, grid)?;
         let (to, mut all) = (grid.start - back, Vec::new());
@@ -218,7 +218,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Series that lost a label may have become the same; then there is no telling which is meant.
+/// Checks that no two series have equal labels, which can happen after a label is dropped.
 pub(crate) fn distinct(rows: impl Iterator<Item = Row>) -> Result<Vec<Row>, QueryError> {
     let rows: Vec<Row> = rows.collect();
     let mut known = BTreeSet::new();

@@ -1,11 +1,11 @@
-//! Figures, and what is made of them.
+//! Input series and result values.
 
 use std::collections::BTreeMap;
 
-/// The label that has a figure's name.
+/// The label that holds the metric name.
 pub const NAME: &str = "__name__";
 
-/// Names and values.
+/// A label set.
 pub type Labels = BTreeMap<String, String>;
 
 /// Memory of one value of a [`Row`].
@@ -27,55 +27,55 @@ pub(crate) fn rows_bytes(rows: &[Row]) -> usize {
     rows.iter().map(|row| labels_bytes(&row.labels) + row.values.len() * VALUE_BYTES).sum()
 }
 
-/// A figure as it was taken.
+/// A series of raw samples.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Series {
-    /// What it is.
+    /// The series' labels.
     pub labels: Labels,
-    /// Milliseconds of Unix time, rising, and its values; `None` where it was there no more.
+    /// The samples, with ascending times in Unix milliseconds. `None` is a staleness marker.
     pub points: Vec<(i64, Option<f64>)>,
 }
 
-/// The times for which something is worked out: milliseconds of Unix time.
+/// The evaluation steps, in Unix milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grid {
-    /// The first.
+    /// The first step.
     pub start: i64,
-    /// From one to the next.
+    /// The interval between steps.
     pub step: i64,
-    /// How many.
+    /// The number of steps.
     pub count: usize,
 }
 
 impl Grid {
-    /// Each of them.
+    /// Returns the time of each step.
     pub fn times(self) -> impl Iterator<Item = i64> {
         (0..self.count).map(move |index| self.start + self.step * index as i64)
     }
 
-    /// The same, so long before.
+    /// Returns the grid shifted back by `offset`.
     pub(crate) fn before(self, offset: i64) -> Self {
         Self { start: self.start.saturating_sub(offset), ..self }
     }
 
-    /// The last.
+    /// Returns the time of the last step.
     #[must_use]
     pub fn end(self) -> i64 {
         self.start + self.step * self.count.saturating_sub(1) as i64
     }
 }
 
-/// A series of an answer: a value for each step, where there is one.
+/// A result series, with an optional value per step.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Row {
-    /// What it is.
+    /// The series' labels.
     pub labels: Labels,
-    /// Its values.
+    /// The value at each step.
     pub values: Vec<Option<f64>>,
 }
 
 impl Row {
-    /// The same with other values, which are no longer what its name says.
+    /// Maps the values and drops the metric name, which no longer describes them.
     pub(crate) fn unnamed(mut self, value: impl Fn(f64) -> f64) -> Self {
         self.labels.remove(NAME);
         self.values.iter_mut().flatten().for_each(|one| *one = value(*one));
@@ -83,21 +83,21 @@ impl Row {
     }
 }
 
-/// An answer.
+/// The result of an expression.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// A number for each step.
+    /// A scalar at each step.
     Scalar(Vec<f64>),
-    /// Series.
+    /// An instant vector at each step.
     Vector(Vec<Row>),
-    /// Figures as they were taken.
+    /// A range vector of raw samples.
     Points(Vec<Series>),
-    /// Text.
+    /// A string.
     Text(String),
 }
 
 impl Value {
-    /// Estimates its memory.
+    /// Estimates the value's memory.
     #[must_use]
     pub fn bytes(&self) -> usize {
         match self {

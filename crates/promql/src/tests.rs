@@ -1,4 +1,4 @@
-//! Queries and their answers, as Prometheus gives them.
+//! Tests that queries give the same results as in Prometheus.
 
 mod limits;
 mod rules;
@@ -7,7 +7,7 @@ use crate::{Budget, Grid, Labels, Query, Series, Value};
 
 const MINUTE: i64 = 60_000;
 
-/// A value a minute.
+/// Builds a series with one sample per minute.
 fn series(labels: &str, values: &[f64]) -> Series {
     let labels: Labels =
         labels.split(',').filter_map(|one| one.split_once('=')).map(|(k, v)| (k.into(), v.into())).collect();
@@ -19,7 +19,7 @@ fn figures() -> Vec<Series> {
     let mut gone = series("__name__=mem,pod=c,node=n2", &[9.0, 9.0]);
     gone.points.push((2 * MINUTE, None));
     vec![
-        // 1 a second, and a restart after the third minute.
+        // Grows by 1 per second, with a counter reset after the third minute.
         series("__name__=cpu,pod=a,node=n1", &[0.0, 60.0, 120.0, 180.0, 0.0, 60.0, 120.0]),
         series("__name__=cpu,pod=b,node=n2", &[600.0, 720.0, 840.0, 960.0, 1080.0, 1200.0, 1320.0]),
         series("__name__=mem,pod=a,node=n1", &[1.0, 2.0, 3.0, 4.0, 5.0, 6.0, 7.0]),
@@ -59,7 +59,7 @@ fn shown(value: Value) -> String {
 
 fn answer(query: &str, grid: Grid) -> String {
     let answer = Query::parse(query).and_then(|query| {
-        // What it does not need must make no difference.
+        // Data outside the planned ranges must not affect the result.
         let needs = query.needs(grid);
         let mut figures = figures();
         for one in &mut figures {
@@ -71,18 +71,18 @@ fn answer(query: &str, grid: Grid) -> String {
     answer.map_or_else(|error| format!("! {error}"), shown)
 }
 
-/// At the fifth minute.
+/// Checks an instant query at minute 5.
 fn check(query: &str, expect: &str) {
     assert_eq!(answer(query, Grid { start: 5 * MINUTE, step: 1, count: 1 }), expect, "{query}");
 }
 
-/// At the fourth, fifth and sixth.
+/// Checks a range query at minutes 4, 5 and 6.
 fn check_range(query: &str, expect: &str) {
     assert_eq!(answer(query, Grid { start: 4 * MINUTE, step: MINUTE, count: 3 }), expect, "{query}");
 }
 
 #[test]
-fn selectors_give_the_newest_value_unless_it_has_ended() {
+fn selectors_return_latest_value_unless_stale() {
     check("mem", "{__name__=mem,node=n1,pod=a} 6; {__name__=mem,node=n2,pod=b} 4");
     check("mem{pod=~\"b|c\"}", "{__name__=mem,node=n2,pod=b} 4");
     check("{__name__=~\"m.*\",node!=\"n2\"}", "{__name__=mem,node=n1,pod=a} 6");
@@ -120,7 +120,7 @@ fn aggregations() {
 }
 
 #[test]
-fn operators_and_which_series_belong_together() {
+fn operators_and_vector_matching() {
     check("1 + 2 * 3 ^ 2 ^ 0", "7");
     check("-2 ^ 2", "-4");
     check("10 - 2 - 3", "5");
@@ -157,16 +157,16 @@ fn functions() {
 }
 
 #[test]
-fn what_is_not_served_is_named() {
+fn errors_name_what_is_unsupported() {
     check("timestamp(mem)", "! the function \"timestamp\" is not supported here");
     check("mem @ 5", "! the modifier \"@\" is not supported here");
     check("count_values(\"x\", mem)", "! the function \"count_values\" is not supported here");
     let invalid = |why: &str| format!("! invalid parameter \"query\": {why}");
-    check(&"(".repeat(200), &invalid("51: parse error: more than 50 parts within one another"));
-    check(&"-".repeat(200), &invalid("51: parse error: more than 50 parts within one another"));
+    check(&"(".repeat(200), &invalid("51: parse error: expression is nested more than 50 levels deep"));
+    check(&"-".repeat(200), &invalid("51: parse error: expression is nested more than 50 levels deep"));
     check(&"1+".repeat(5000), &invalid("203: parse error: more than 100 operators"));
     check(&"1+".repeat(9000), &invalid("it has more than 16384 bytes"));
-    check("mem[5m] + 1", &invalid("an instant vector is expected, not a range: ask for its rate(), say"));
+    check("mem[5m] + 1", &invalid("an instant vector is expected, not a range; use a function such as rate()"));
     check("{a=\"\"}", &invalid("6: parse error: vector selector must contain at least one non-empty matcher"));
     check("{a!=\"b\"}", &invalid("8: parse error: vector selector must contain at least one non-empty matcher"));
     check("count({zone!=\"\"})", "{} 2");

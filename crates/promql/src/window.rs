@@ -1,16 +1,17 @@
-//! Functions over what a figure was for some time. Main item: [`WINDOWS`], their table. Spec:
-//! <https://prometheus.io/docs/prometheus/latest/querying/functions/>.
+//! Functions over range vectors, listed in [`WINDOWS`].
+//!
+//! See <https://prometheus.io/docs/prometheus/latest/querying/functions/>.
 
 use crate::aggregate::{deviation, quantile};
 
-/// Values of a figure within a range, at least one, with the range's ends. Milliseconds of Unix time.
+/// The samples of a series in a range (at least one), and the range's bounds in Unix milliseconds.
 pub(crate) struct Window<'a> {
     pub(crate) points: &'a [(i64, f64)],
     pub(crate) start: i64,
     pub(crate) end: i64,
 }
 
-/// Its name, whether the figure's name still tells what it is, and what it makes of a window and a number.
+/// A function's name, whether it keeps the metric name, and its implementation over a window and a scalar argument.
 pub(crate) type Function = (&'static str, bool, fn(&Window<'_>, f64) -> Option<f64>);
 
 pub(crate) const WINDOWS: &[Function] = &[
@@ -44,12 +45,12 @@ impl Window<'_> {
         self.points.iter().map(|(_, value)| *value)
     }
 
-    /// How many values are so, compared with the one before.
+    /// Counts the consecutive pairs of values that satisfy the predicate.
     fn steps(&self, is: fn(f64, f64) -> bool) -> f64 {
         self.points.windows(2).filter(|two| is(two[0].1, two[1].1)).count() as f64
     }
 
-    /// The last two values, and the seconds between them.
+    /// Returns the last two values and the seconds between them.
     fn last_two(&self) -> Option<(f64, f64, f64)> {
         let [.., (then, before), (now, last)] = self.points else { return None };
         Some((*before, *last, seconds(*then, *now)))
@@ -60,15 +61,15 @@ fn seconds(from: i64, to: i64) -> f64 {
     (to - from) as f64 / 1000.0
 }
 
-/// By how much a figure grew within a range, if it went on to the range's ends as between its values. A counter that fell began anew, and
-/// was never below zero.
+/// Returns the increase over the range, extrapolated to its bounds. For a counter, a decrease is a reset, and
+/// extrapolation stops at zero.
 fn grown(window: &Window<'_>, is_counter: bool) -> Option<f64> {
     let [(first_at, first), .., (last_at, last)] = window.points else { return None };
     let fallen: f64 = window.points.windows(2).filter(|two| two[1].1 < two[0].1).map(|two| two[0].1).sum();
     let grown = last - first + if is_counter { fallen } else { 0.0 };
     let covered = seconds(*first_at, *last_at);
     let between = covered / (window.points.len() - 1) as f64;
-    // Farther than that from an end, it is likely to have begun or ended within the range.
+    // With a larger gap to the bound, the series probably started or ended within the range.
     let reach = |gap: f64| if gap >= between * 1.1 { between / 2.0 } else { gap };
     let mut before = reach(seconds(window.start, *first_at));
     if is_counter && grown > 0.0 && *first >= 0.0 {
@@ -77,7 +78,7 @@ fn grown(window: &Window<'_>, is_counter: bool) -> Option<f64> {
     Some(grown * (covered + before + reach(seconds(*last_at, window.end))) / covered)
 }
 
-/// The line that is nearest to all values: its slope a second, and its value at a time.
+/// Returns the least-squares slope per second, and the fitted value at `at`.
 fn line(window: &Window<'_>, at: i64) -> Option<(f64, f64)> {
     let count = window.points.len() as f64;
     if count < 2.0 {

@@ -1,8 +1,8 @@
-//! Certificates that an authority gives to whoever answers at a host (RFC 8555, HTTP-01): who wishes for which, when one is due, and what
-//! every proxy answers the authority. Main type: [`Wish`]. Pure.
+//! Automatic certificates with ACME HTTP-01 (RFC 8555): which certificates are requested, when they are due, and the
+//! route that answers challenges. Does no I/O.
 //!
-//! The answer is the question's token and the account's thumbprint, so a node that knows the thumbprint can answer any question there
-//! will be: nothing has to reach it in between. Left out: DNS-01, which wildcards need.
+//! A challenge response is the token plus the account's thumbprint. A node that knows the thumbprint can therefore
+//! answer any challenge without further coordination. DNS-01, which wildcards require, is not supported.
 
 pub mod settings;
 
@@ -20,34 +20,34 @@ use crate::claims::CONFIG_MAP;
 use crate::gateway;
 use crate::source::{Filter, LEVEL, Listener, Match, Name, PathMatch, Protocol, Route, Rule, Source};
 
-/// On an Ingress or a Gateway, with the value `true`: makes the certificates that it names.
+/// Set this annotation to `true` on an Ingress or Gateway to issue the certificates that it refers to.
 pub const ANNOTATION: &str = "kubernetes.io/tls-acme";
 
-/// On a Secret of ours: the directory of the authority that it is of. Others' Secrets are left alone.
+/// Marks a Secret that mesh manages, with the ACME directory that issued it. Secrets without it are never modified.
 pub const DIRECTORY: &str = "mesh.dev/acme-directory";
 
-/// Names that authorities write into one certificate.
+/// Maximum names that CAs allow in one certificate.
 pub const HOSTS_MAX: usize = 100;
 
-/// Where authorities ask in the clear (RFC 8555, section 8.3), with the token. Longer than what others write, so that it counts
-/// beside their expressions in data planes of the first release; a solver of somebody else has an exact path.
+/// Matches the challenge path and captures the token (RFC 8555, section 8.3). It is deliberately long, so that it
+/// outranks other regular expressions in data planes of the first release. Another ACME solver uses an exact path.
 const QUESTION: &str = r"(?:/\.well-known/acme-challenge/([A-Za-z0-9_-]+)$)";
 
-/// A Secret that is to hold a certificate.
+/// A certificate to issue into a Secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Wish {
-    /// For these.
+    /// The certificate's host names.
     pub hosts: BTreeSet<String>,
-    /// Objects that ask for it, with what names them.
+    /// References to the objects that request it.
     pub about: Vec<Value>,
-    /// Those of its hosts that belong to another namespace.
+    /// The hosts that belong to another namespace.
     pub foreign: BTreeSet<String>,
 }
 
-/// Wishes by Secret.
+/// The desired certificates by Secret name.
 pub type Wishes = BTreeMap<Name, Wish>;
 
-/// What an Ingress of ours wishes for.
+/// Returns the certificates that an Ingress requests.
 #[must_use]
 pub fn of_ingress(ingress: &Value) -> Wishes {
     let ruled = || items(ingress, "/spec/rules").iter().map(|rule| text(rule, "/host").to_owned()).collect();
@@ -58,7 +58,7 @@ pub fn of_ingress(ingress: &Value) -> Wishes {
     wishes(ingress, all)
 }
 
-/// What a Gateway of ours wishes for: certificates of its own namespace.
+/// Returns the certificates that a Gateway requests, in its own namespace only.
 #[must_use]
 pub fn of_gateway(gateway: &Value) -> Wishes {
     wishes(gateway, gateway::own_certificates(gateway))
@@ -81,7 +81,7 @@ fn wishes<'a>(object: &'a Value, all: impl Iterator<Item = (&'a str, Vec<String>
     wishes
 }
 
-/// Several objects may name one Secret: it is for the hosts of all.
+/// Merges `more` into `all`. A Secret that several objects name covers the hosts of all of them.
 pub fn join(all: &mut Wishes, more: Wishes) {
     for (secret, wish) in more {
         let known = all.entry(secret).or_default();
@@ -91,16 +91,16 @@ pub fn join(all: &mut Wishes, more: Wishes) {
 }
 
 impl Wish {
-    /// Why no authority can be asked for it, with the remedy.
+    /// Returns why the certificate cannot be requested, with a suggested fix.
     #[must_use]
     pub fn fault(&self) -> Option<String> {
         let wildcard = self.hosts.iter().find(|host| host.starts_with('*'));
         let wildcard =
-            wildcard.map(|host| format!("authorities give wildcards by DNS only, which cert-manager can do ({host})"));
+            wildcard.map(|host| format!("wildcard certificates require a DNS-01 challenge, which cert-manager supports ({host})"));
         let local = self.hosts.iter().find(|host| !host.contains('.') || host.parse::<std::net::IpAddr>().is_ok());
-        let local = local.map(|host| format!("{host} is no name of the public DNS: make the Secret yourself"));
+        let local = local.map(|host| format!("{host} is not a public DNS name: create the Secret yourself"));
         let many =
-            || format!("{} hosts, and a certificate has {HOSTS_MAX} at most: use several Secrets", self.hosts.len());
+            || format!("{} hosts exceed the limit of {HOSTS_MAX} per certificate: use several Secrets", self.hosts.len());
         let foreign = self.foreign.first().map(|host| {
             format!("{host} belongs to another namespace: an administrator can share it in ConfigMap kube-system/{CONFIG_MAP}")
         });
@@ -108,18 +108,18 @@ impl Wish {
     }
 }
 
-/// What is to be done about a Secret.
+/// When a Secret's certificate must be issued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {
-    /// A certificate is to be had now.
+    /// Issue it now.
     Now,
-    /// Not before this time.
+    /// Renew it at this time.
     At(Timestamp),
-    /// Somebody else made it.
+    /// Never, because mesh does not manage the Secret.
     Foreign,
 }
 
-/// What is to be done about a Secret that is there. A certificate is renewed when two thirds of its life are over.
+/// Returns when an existing Secret's certificate is due. It is renewed after two thirds of its lifetime.
 #[must_use]
 pub fn due(secret: &Value, hosts: &BTreeSet<String>, directory: &str, now: Timestamp) -> Due {
     let Some(known) = meta::annotation(secret, DIRECTORY) else { return Due::Foreign };
@@ -128,7 +128,7 @@ pub fn due(secret: &Value, hosts: &BTreeSet<String>, directory: &str, now: Times
     renewal.filter(|at| *at > now).map_or(Due::Now, Due::At)
 }
 
-/// The names of a Secret's certificate, and when it is to be renewed.
+/// Returns the DNS names and renewal time of a Secret's certificate.
 fn certificate(secret: &Value) -> Option<(BTreeSet<String>, Timestamp)> {
     let pem = secret::decoded(secret, "tls.crt")?;
     let first = Pem::iter_from_buffer(&pem).next()?.ok()?;
@@ -142,7 +142,7 @@ fn certificate(secret: &Value) -> Option<(BTreeSet<String>, Timestamp)> {
     Some((names.collect(), Timestamp::from_second(from + until.saturating_sub(from) / 3 * 2).ok()?))
 }
 
-/// What every proxy answers authorities that ask for these hosts; nothing without hosts.
+/// Returns the route that answers challenges for these hosts, or `None` if there are no hosts.
 #[must_use]
 pub fn answers(thumbprint: &str, hosts: BTreeSet<String>) -> Option<Source> {
     let matches = vec![Match { path: PathMatch::Regex(QUESTION.into(), false), ..Match::default() }];
@@ -153,7 +153,7 @@ pub fn answers(thumbprint: &str, hosts: BTreeSet<String>) -> Option<Source> {
     is_asked.then(|| Source { needs: LEVEL, listeners: vec![listener], routes: vec![route], ..Source::default() })
 }
 
-/// Where authorities ask.
+/// The port on which CAs validate HTTP-01 challenges.
 pub const HTTP: u16 = 80;
 
 #[cfg(test)]

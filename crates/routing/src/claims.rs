@@ -1,7 +1,7 @@
-//! Which namespaces may serve a host. Main type: [`Ledger`]. See `docs/adr/090-hosts-belong-to-namespaces.md`.
+//! Decides which namespaces may serve a host. See ADR 090.
 //!
-//! A host belongs to the first namespace that claims it, and a wildcard reserves the hosts below it. Only granted claims are in the
-//! ledger, and it is never reordered, so nothing that a later claimant writes can displace an earlier one.
+//! A host belongs to the first namespace that claims it, and a wildcard reserves the hosts below it. The ledger holds
+//! only granted claims and is never reordered, so a later claimant cannot displace an earlier one.
 
 mod sharing;
 
@@ -28,13 +28,13 @@ pub struct Claimant {
     pub listener: bool,
 }
 
-/// A claimant's wish to serve the hosts of a pattern.
+/// A request to serve the hosts that match a pattern.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Claim {
     /// A pattern of [`crate::host`].
     pub host: String,
-    /// Whose claim it is.
+    /// The claimant.
     pub claimant: Claimant,
 }
 
@@ -62,7 +62,7 @@ impl Claimant {
 }
 
 impl Ledger {
-    /// The terms of a claim, if it is granted.
+    /// Returns the terms of a claim, if it is granted.
     #[must_use]
     pub fn get(&self, claim: &Claim) -> Option<&Grant> {
         self.0.get(&claim.host)?.get(&claim.claimant)
@@ -82,7 +82,7 @@ impl Ledger {
         }
     }
 
-    /// Every granted claim.
+    /// Iterates over all granted claims.
     pub fn claims(&self) -> impl Iterator<Item = Claim> {
         self.0.iter().flat_map(|(host, holders)| {
             holders.keys().map(|claimant| Claim { host: host.clone(), claimant: claimant.clone() })
@@ -98,7 +98,7 @@ impl Ledger {
     /// Decides a new claim by the most specific pattern that covers it.
     ///
     /// # Errors
-    /// The namespace that has the host.
+    /// Returns the namespace that owns the host if the claim is denied.
     pub fn decide(&self, claim: &Claim, sharing: &Sharing) -> Result<Grant, String> {
         let Claim { host, claimant } = claim;
         let reserves = |pattern: &String| !pattern.is_empty() && (pattern == host || !is_top_level(pattern));

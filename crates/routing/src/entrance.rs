@@ -1,33 +1,34 @@
-//! Where requests from outside come in, and which ports Services have there. Main type: [`Entrance`].
+//! The node addresses that receive ingress traffic, and the ports on them that Services have taken.
 //!
-//! A Service of type LoadBalancer that is lent a node's own address has its ports of it: its user asked for exactly these. All others
-//! are the proxy's.
+//! A LoadBalancer Service that uses a node's own address gets its ports, because its user requested exactly those. All
+//! other ports belong to the ingress proxy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::source::Name;
 
-/// Addresses that a message names; the rest is counted.
+/// Maximum addresses listed in a message. The rest are counted.
 const NAMED: usize = 3;
 
-/// An address of a node that serves.
+/// An address of a node that serves ingress traffic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Entrance {
-    /// It.
+    /// The IP address.
     pub ip: String,
-    /// Ports that lead to a Service instead.
+    /// Ports that lead to a Service instead of the proxy.
     pub taken: BTreeMap<u16, Name>,
 }
 
 impl Entrance {
-    /// Whether requests at this port come to the proxy.
+    /// Returns whether requests on this port reach the proxy.
     #[must_use]
     pub fn is_open(&self, port: u16) -> bool {
         !self.taken.contains_key(&port)
     }
 }
 
-/// Which Services have these ports, where, and what to do about it; `None` where nobody has any.
+/// Describes which Services have taken these ports on which addresses, with a suggested fix. Returns `None` if there is
+/// no conflict.
 #[must_use]
 pub fn told(entrances: &[Entrance], ports: &[u16]) -> Option<String> {
     let mut places: BTreeMap<&Name, (BTreeSet<u16>, BTreeSet<&str>)> = BTreeMap::new();
@@ -60,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_has_a_port_is_told_with_the_remedy() {
+    fn conflict_message_names_service_and_fix() {
         let taken = |ports: &[u16]| ports.iter().map(|port| (*port, Name::new("a", "nginx"))).collect();
         let at = |last: u8, ports| Entrance { ip: format!("10.0.0.{last}"), taken: taken(ports) };
         let all = [at(1, &[80, 443]), at(2, &[80]), at(3, &[80]), at(4, &[80]), at(5, &[])];

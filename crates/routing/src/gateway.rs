@@ -1,8 +1,8 @@
-//! What Gateways and their routes say, and what is said of them: one judgement for both, so that a condition never tells of what is not
-//! served. Main type: [`Judge`]. Spec: <https://gateway-api.sigs.k8s.io/reference/spec/>.
+//! Translates Gateways and their routes into routing sources and status. One evaluation produces both, so a condition
+//! never describes something that is not served. See <https://gateway-api.sigs.k8s.io/reference/spec/>.
 //!
-//! Gateways share the nodes' addresses and ports, unless their class gives each its own ([`service`]). Left out: the filters `ExternalAuth`
-//! and `ExtensionRef`, TLS that ends here for TLSRoutes, ListenerSets, BackendTLSPolicies.
+//! Gateways share the nodes' addresses and ports unless their class gives each its own ([`service`]). Not supported:
+//! the `ExternalAuth` and `ExtensionRef` filters, TLS termination for TLSRoutes, ListenerSets and BackendTLSPolicies.
 
 mod attach;
 mod class;
@@ -25,40 +25,40 @@ pub(crate) use listener::own_certificates;
 
 use crate::source::Name;
 
-/// The API group of all these kinds.
+/// The Gateway API group.
 pub const GROUP: &str = "gateway.networking.k8s.io";
 
-/// Who acts on Gateways of our classes.
+/// The controller name of mesh's GatewayClasses.
 pub const CONTROLLER: &str = "mesh.dev/gateway";
 
-/// Kinds that are read, by their plurals.
+/// The resources that are read.
 pub const PLURALS: [&str; 6] =
     ["gatewayclasses", "gateways", "httproutes", "grpcroutes", "tlsroutes", "referencegrants"];
 
-/// What is there.
+/// Read access to the cluster's objects.
 pub trait World {
-    /// An object of one of [`PLURALS`], or of `namespaces`, `secrets` and `services`.
+    /// Returns an object of one of [`PLURALS`], or of `namespaces`, `secrets` or `services`.
     fn get(&self, plural: &str, name: &Name) -> Option<Arc<Value>>;
-    /// The ReferenceGrants of a namespace.
+    /// Returns the ReferenceGrants of a namespace.
     fn grants(&self, namespace: &str) -> Vec<Arc<Value>>;
 }
 
-/// A status that an object should have.
+/// The status that an object should have.
 #[derive(Clone, Debug)]
 pub struct Said {
-    /// It, as it is.
+    /// The current object.
     pub object: Arc<Value>,
-    /// Its status; conditions without times.
+    /// The desired status. Its conditions have no timestamps.
     pub status: Value,
 }
 
-/// The class that a Gateway names.
+/// Returns the name of a Gateway's class.
 #[must_use]
 pub fn class_of(gateway: &Value) -> Name {
     Name::new("", text(gateway, "/spec/gatewayClassName"))
 }
 
-/// A condition of an object, as of now.
+/// Builds a condition for the object's current generation.
 fn condition(kind: &str, holds: bool, reason: &str, message: &str, object: &Value) -> Value {
     json!({
         "type": kind, "status": if holds { "True" } else { "False" }, "reason": reason, "message": message,
@@ -67,8 +67,8 @@ fn condition(kind: &str, holds: bool, reason: &str, message: &str, object: &Valu
 }
 
 impl Said {
-    /// The object's status with this in it, where that differs from what it has. Conditions keep the time since when they hold, and
-    /// what other controllers say stays.
+    /// Merges the desired status into the object's status. Returns `None` if nothing changes. Unchanged conditions keep
+    /// their transition times, and other controllers' entries are preserved.
     #[must_use]
     pub fn applied(&self, now: Timestamp) -> Option<Value> {
         let before = self.object.get("status").cloned().unwrap_or_else(|| json!({}));
@@ -97,7 +97,7 @@ impl Said {
     }
 }
 
-/// Puts conditions into the list that was there before.
+/// Merges the conditions of `status` into those of `before`.
 fn settle(status: &mut Value, before: &Value, now: Timestamp) {
     let Some(new) = status.get_mut("conditions").map(Value::take) else { return };
     let mut list = json!({ "conditions": before.get("conditions").cloned().unwrap_or_else(|| json!([])) });

@@ -1,7 +1,7 @@
-//! Patterns of hosts: `a.test`, `*.a.test` (one label more, as Ingresses mean it), `**.a.test` (one or more, as Gateways do), and nothing
-//! for every host. Lower case, without port.
+//! Host patterns: `a.test`, `*.a.test` (exactly one more label, as in Ingresses), `**.a.test` (one or more, as in
+//! Gateways), or empty for any host. Patterns are lower case and have no port.
 
-/// Whether a host is of a pattern.
+/// Returns whether `host` matches `pattern`.
 #[must_use]
 pub fn fits(pattern: &str, host: &str) -> bool {
     if let Some(suffix) = pattern.strip_prefix("**") {
@@ -13,7 +13,7 @@ pub fn fits(pattern: &str, host: &str) -> bool {
     pattern.is_empty() || pattern == host
 }
 
-/// The patterns that a host may be of, the most specific first.
+/// Returns the patterns that can match a host, most specific first.
 pub fn patterns(host: &str) -> impl Iterator<Item = String> + '_ {
     let suffixes = host.match_indices('.').map(|(at, _)| &host[at..]).filter(|suffix| suffix.len() > 1);
     let wildcards = suffixes.enumerate().flat_map(|(labels, suffix)| {
@@ -24,12 +24,13 @@ pub fn patterns(host: &str) -> impl Iterator<Item = String> + '_ {
     exact.into_iter().chain(wildcards).chain([String::new()])
 }
 
-/// A pattern as users write it, with one asterisk.
+/// Returns a pattern as users write it, with one asterisk.
 pub(crate) fn written(pattern: &str) -> &str {
     if pattern.starts_with("**") { &pattern[1..] } else { pattern }
 }
 
-/// The host that a request names (RFC 9110, section 7.2): lower case, without port and final dot.
+/// Extracts the host from a request's authority (RFC 9110, section 7.2), in lower case and without port or trailing
+/// dot.
 #[must_use]
 pub fn of_authority(authority: &str) -> String {
     let host = match authority.strip_prefix('[') {
@@ -69,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_has_neither_port_nor_case() {
+    fn authority_is_normalized() {
         for (authority, expect) in [("A.Test:8080", "a.test"), ("a.test.", "a.test"), ("[::1]:80", "::1"), ("", "")] {
             assert_eq!(of_authority(authority), expect);
         }

@@ -1,6 +1,7 @@
-//! What an Ingress says. Main function: [`read`]. Spec:
-//! <https://kubernetes.io/docs/concepts/services-networking/ingress/>; where that leaves a choice, as ingress-nginx does, for which most
-//! Ingresses are written: its redirect to HTTPS, and those of its [`annotations`] that are known here.
+//! Translates an Ingress into a routing source. See <https://kubernetes.io/docs/concepts/services-networking/ingress/>.
+//!
+//! Where the specification leaves a choice, this follows ingress-nginx, for which most Ingresses are written. That
+//! includes the redirect to HTTPS and the supported [`annotations`].
 
 pub mod annotations;
 
@@ -19,32 +20,32 @@ use crate::source::{
 };
 use annotations::Annotations;
 
-/// Who acts on Ingresses of our classes.
+/// The controller name of mesh's IngressClasses.
 pub const CONTROLLER: &str = api::kinds::ingress_class::OWN_CONTROLLER;
 
-/// Ports of every Ingress.
+/// The ports on which every Ingress is served.
 pub const PORTS: [u16; 2] = [HTTP, HTTPS];
 
 const HTTP: u16 = 80;
 const HTTPS: u16 = 443;
 
-/// Where certificate authorities ask in the clear (RFC 8555, section 8.3): never sent to HTTPS.
+/// The path prefix of ACME HTTP-01 challenges (RFC 8555, section 8.3), which is never redirected to HTTPS.
 pub(crate) const CHALLENGES: &str = "/.well-known/acme-challenge";
 
-/// An Ingress that was read.
+/// The result of translating an Ingress.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Reading {
-    /// What it says. If it is refused, its paths answer 503.
+    /// Its routes. If the Ingress is rejected, its paths respond with 503.
     pub source: Source,
-    /// Why it is not served.
+    /// Why the Ingress is rejected.
     pub refused: Option<String>,
-    /// Why some of its paths answer 503.
+    /// Why some of its paths respond with 503.
     pub invalid_paths: Option<String>,
     /// Annotations that have no effect.
     pub ignored: Vec<String>,
 }
 
-/// The class that an Ingress names; empty where it names none.
+/// Returns an Ingress's class name, or an empty string if it has none.
 #[must_use]
 pub fn class(ingress: &Value) -> &str {
     match text(ingress, "/spec/ingressClassName") {
@@ -53,12 +54,12 @@ pub fn class(ingress: &Value) -> &str {
     }
 }
 
-/// Secrets with certificates that an Ingress names, in its own namespace.
+/// Returns the names of the TLS Secrets that an Ingress refers to in its own namespace.
 pub fn secrets(ingress: &Value) -> impl Iterator<Item = &str> {
     items(ingress, "/spec/tls").iter().map(|tls| text(tls, "/secretName")).filter(|name| !name.is_empty())
 }
 
-/// Reads an Ingress of ours.
+/// Translates an Ingress that mesh serves.
 #[must_use]
 pub fn read(ingress: &Value) -> Reading {
     let asked = Annotations::read(ingress);
@@ -126,7 +127,7 @@ fn matching(written: &str, kind: &str, asked: &Annotations) -> Match {
     Match { path, location, ..Match::default() }
 }
 
-/// `/a/*` is how other controllers' users write a prefix.
+/// Parses a path. `/a/*` is treated as a prefix, as in other controllers.
 fn path(path: &str, kind: &str, asked: &Annotations) -> PathMatch {
     let is_expression = path.contains(['(', ')', '[', ']', '|', '*', '+', '?', '^', '$', '\\']);
     match kind {
@@ -140,7 +141,7 @@ fn path(path: &str, kind: &str, asked: &Annotations) -> PathMatch {
     }
 }
 
-/// Both ports, and who shows which certificate.
+/// Returns the HTTP and HTTPS listeners, plus one per TLS host with its certificate.
 fn listeners(ingress: &Value, claimant: &Claimant) -> Vec<Listener> {
     let port = |port, protocol| Listener { port, protocol, ..Listener::default() };
     let mut all = vec![port(HTTP, Protocol::Http), port(HTTPS, Protocol::Https)];
@@ -182,7 +183,7 @@ impl Annotations {
     }
 }
 
-/// One that is no Service has no name, and answers 500.
+/// Translates a backend. One that is not a Service gets an empty name, which makes the proxy respond with 500.
 fn service(backend: &Value, namespace: &str, speaks: Speaks) -> Backend {
     let number = backend.pointer("/service/port/number").and_then(Value::as_u64).and_then(|port| port.try_into().ok());
     let port = match text(backend, "/service/port/name") {

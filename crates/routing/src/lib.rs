@@ -1,8 +1,8 @@
-//! Which request from outside goes to which Service: what Ingresses and Gateway routes say, as one table. Main types:
-//! [`Source`] (what one object says) and [`Table`] (what a proxy asks). Pure.
+//! Compiles Ingresses and Gateway API routes into one routing table, which maps external requests to Services. Does no
+//! I/O.
 //!
-//! Objects are read once, where the state is ([`ingress::read`], [`gateway::Judge`]); [`Source`]s travel to every node, whose proxy puts them
-//! into a [`Table`].
+//! Objects are translated once, on the nodes that hold the cluster state. The resulting [`Source`]s are sent to every
+//! node, whose proxy loads them into a [`Table`].
 
 pub mod acme;
 pub mod claims;

@@ -1,9 +1,9 @@
-//! Paths as rules see them: decoded, without empty, `.` and `..` elements (RFC 3986, section 6), so that no way of writing one gets past
-//! the rule that guards it. The backend is asked for what the client wrote.
+//! Normalizes paths for matching: percent-decodes them and removes empty, `.` and `..` segments (RFC 3986, section 6),
+//! so that no alternative spelling bypasses a rule. The backend receives the original path.
 
 use std::borrow::Cow;
 
-/// The path to compare with rules.
+/// Returns the normalized path to match against rules.
 #[must_use]
 pub fn canonical(path: &str) -> Cow<'_, str> {
     let plain = !path.contains('%') && !path.contains("//") && !path.contains("/.") && path.starts_with('/');
@@ -42,7 +42,7 @@ pub(crate) fn decode(path: &str) -> String {
     String::from_utf8_lossy(&decoded).into_owned()
 }
 
-/// A decoded path as it is written in a request.
+/// Percent-encodes a decoded path.
 #[must_use]
 pub fn encode(path: &str) -> String {
     let mut encoded = String::with_capacity(path.len());
@@ -56,7 +56,7 @@ pub fn encode(path: &str) -> String {
     encoded
 }
 
-/// What follows the elements of a prefix; `None` where the path does not begin with them.
+/// Returns the rest of `path` if it starts with the whole segments of `prefix`.
 #[must_use]
 pub fn after_prefix<'a>(path: &'a str, prefix: &str) -> Option<&'a str> {
     let rest = path.strip_prefix(prefix.trim_end_matches('/'))?;
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn however_a_path_is_written_it_is_one() {
+    fn normalizes_equivalent_spellings() {
         for (path, expect) in [
             ("/", "/"),
             ("/a/b", "/a/b"),
@@ -90,13 +90,13 @@ mod tests {
     }
 
     #[test]
-    fn what_was_decoded_can_be_asked_for() {
+    fn decoded_path_can_be_encoded_again() {
         assert_eq!(encode("/a b/\u{e4}?"), "/a%20b/%C3%A4%3F");
         assert_eq!(canonical(&encode("/a b/\u{e4}?")), "/a b/\u{e4}?");
     }
 
     #[test]
-    fn prefixes_end_with_an_element() {
+    fn prefix_matches_whole_segments() {
         for (path, prefix, expect) in [
             ("/a/b", "/a", Some("/b")),
             ("/a/b", "/a/", Some("/b")),

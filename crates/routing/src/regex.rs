@@ -1,7 +1,7 @@
-//! Regular expressions that users write in Ingresses and routes, with bounded size and matching time. Main type: `Regex`.
+//! Regular expressions that users write in Ingresses and routes, with bounded size and matching time.
 //!
-//! Expressions match bytes, and their classes are ASCII, as in nginx. The engine is a PikeVM without a persistent cache, so an
-//! expression takes no more memory after a million requests than it took when it was compiled.
+//! Expressions match bytes, and their classes are ASCII, as in nginx. The engine is a PikeVM without a persistent
+//! cache, so an expression's memory does not grow with use.
 
 pub mod budget;
 
@@ -17,10 +17,10 @@ pub const TEXT_BYTES: usize = 1024;
 /// Largest automaton of one expression, in bytes.
 pub const COMPILED_BYTES: usize = 64 << 10;
 
-/// Most capture groups of one expression. A match needs scratch memory for each group in each state.
+/// Maximum capture groups per expression. A match needs scratch memory for each group in each state.
 pub const GROUPS: usize = 32;
 
-/// Deepest nesting. The compiler is recursive.
+/// Maximum nesting depth. The compiler is recursive.
 const NESTING: u32 = 64;
 
 /// Work that one request may cause, in automaton states times bytes of input.
@@ -58,7 +58,7 @@ impl Regex {
         Ok(Self { prefix, ignore_case, engine })
     }
 
-    /// The memory that it holds beyond its text, in bytes.
+    /// Returns the memory that it uses beyond its text, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         // The automaton reports the lengths of its vectors, whose capacities may be twice as large.
         self.engine.as_ref().map_or(0, |engine| 2 * engine.get_nfa().memory_usage())
@@ -83,7 +83,7 @@ impl Regex {
         Ok(engine.is_match(&mut engine.create_cache(), Input::new(text).anchored(Anchored::Yes)))
     }
 
-    /// The groups of a text that matches, starting with the whole match.
+    /// Returns the capture groups of a matching text, starting with the whole match.
     pub(crate) fn captures(&self, text: &str) -> Vec<String> {
         let Some(engine) = &self.engine else {
             return text.get(..self.prefix.len()).map(str::to_owned).into_iter().collect();

@@ -1,8 +1,8 @@
-//! Decisions that involve more than one Ingress, Gateway or route: who owns a host, and whose regular expressions fit in memory.
-//! Main type: [`Registry`].
+//! Decisions that involve more than one Ingress, Gateway or route: which namespace owns a host, and whose regular
+//! expressions fit in memory.
 //!
-//! Every voter runs one and publishes only what it allows, so data planes of any release follow the decisions. The leader stores the
-//! granted claims.
+//! Every voter runs a [`Registry`] and publishes only what it allows, so data planes of any version follow the
+//! decisions. The leader stores the granted claims.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,7 +67,7 @@ pub struct Registry {
     objects: BTreeMap<Key, Object>,
     /// The claims in the store.
     stored: Ledger,
-    /// Those, and the claims that the leader has yet to store.
+    /// The stored claims plus those that the leader has yet to store.
     granted: Ledger,
     unstored: Vec<(Claim, Grant)>,
     unused: BTreeSet<Claim>,
@@ -117,7 +117,7 @@ impl Registry {
         self.changed.insert(key);
     }
 
-    /// Notes that the store has a claim, or no longer has it.
+    /// Records that a claim was added to or removed from the store.
     pub fn set_stored(&mut self, claim: Claim, grant: Option<Grant>) {
         match grant {
             Some(grant) => self.stored.insert(claim, grant),
@@ -183,7 +183,7 @@ impl Registry {
         budget::over_budget(&users.collect::<Vec<_>>()).into_iter().cloned().collect()
     }
 
-    /// What data planes may serve of an object, and what was taken out.
+    /// Returns the part of an object that data planes may serve, and what was removed.
     #[must_use]
     pub fn allowed(&self, key: &Key) -> Option<(Source, Rejection)> {
         let Object { source, claims, decision } = self.objects.get(key)?;

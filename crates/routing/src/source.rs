@@ -1,6 +1,7 @@
-//! What one object says of requests: its listeners and routes. Main type: [`Source`]. **On the wire** between voters and nodes and in
-//! the data plane's file: JSON, whose fields are only added. What a node has to know so as not to serve something openly that is guarded
-//! raises [`LEVEL`].
+//! The listeners and routes that one object contributes.
+//!
+//! **Wire format**: voters send sources to nodes as JSON, and the data plane persists them. Fields are only ever added.
+//! A new feature raises [`LEVEL`] if a node that ignored it would expose a protected path.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,24 +12,24 @@ use serde_json::{Value, json};
 
 use crate::claims::{Claim, Claimant, Grant};
 
-/// What this release understands. Data planes of the first release drop a source of a higher level, which hands its paths to other
-/// rules, so a protection is better expressed with what level 1 has.
+/// The feature level that this version supports. Data planes of the first release drop a source of a higher level,
+/// which hands its paths to other rules. Prefer to express a protection with level 1 features.
 pub const LEVEL: u32 = 1;
 
-/// All that one Ingress, Gateway or route contributes.
+/// Everything that one Ingress, Gateway or route contributes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Source {
-    /// A data plane that does not know this [`LEVEL`] answers 503 for the object's rules.
+    /// The required [`LEVEL`]. A data plane that does not support it responds with 503 for the object's rules.
     pub needs: u32,
-    /// When the object was created (RFC 3339): of two that want the same, the older has it.
+    /// The object's creation time (RFC 3339). The older object wins a conflict.
     pub created: String,
-    /// Ports to listen at.
+    /// The ports to listen on.
     pub listeners: Vec<Listener>,
-    /// Where requests go.
+    /// The routes.
     pub routes: Vec<Route>,
-    /// The same for Gateways that have addresses of their own. Apart, so that who does not know them serves nothing of it at the
-    /// nodes' addresses.
+    /// Listeners and routes of Gateways with dedicated addresses. They are separate so that an older version does not
+    /// serve them on the nodes' addresses.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub dedicated: Vec<Dedicated>,
     /// The hosts that the object claims. [`crate::registry`] removes the denied ones and fills in the terms of the others.
@@ -40,10 +41,11 @@ pub struct Source {
 }
 
 impl Source {
-    /// Reads the wire form. If a later release's rules cannot be read, their hosts and paths are kept so that they answer 503.
+    /// Decodes the wire form. If a newer version's rules cannot be parsed, their hosts and paths are kept so that they
+    /// respond with 503.
     ///
     /// # Errors
-    /// If not even those can be read.
+    /// Fails if even those cannot be parsed.
     pub fn decode(json: &[u8]) -> Result<Self, serde_json::Error> {
         if let Ok(source) = serde_json::from_slice(json) {
             return Ok(source);
@@ -77,51 +79,51 @@ impl Source {
     }
 }
 
-/// What an object contributes to a Gateway that has addresses of its own.
+/// An object's contribution to a Gateway with dedicated addresses.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Dedicated {
-    /// Which.
+    /// The Gateway.
     pub gateway: Name,
-    /// Where its listeners are reached.
+    /// The Gateway's addresses.
     pub addresses: Vec<IpAddr>,
-    /// Its ports.
+    /// The Gateway's listeners.
     pub listeners: Vec<Listener>,
-    /// Where its requests go.
+    /// The routes served on those addresses.
     pub routes: Vec<Route>,
 }
 
-/// How a port is spoken to.
+/// A listener's protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Protocol {
-    /// In the clear.
+    /// Plain HTTP.
     #[default]
     Http,
-    /// TLS that ends here.
+    /// HTTPS, terminated by the proxy.
     Https,
-    /// TLS that ends at the backend.
+    /// TLS, terminated by the backend.
     Passthrough,
 }
 
-/// A port to listen at, for the hosts of one pattern (see [`crate::host`]).
+/// A port to listen on, for the hosts of one pattern (see [`crate::host`]).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Listener {
-    /// Its number on every node.
+    /// The port on every node.
     pub port: u16,
-    /// How it is spoken to.
+    /// The protocol.
     pub protocol: Protocol,
-    /// For these hosts; empty for all.
+    /// The host pattern. Empty matches all hosts.
     pub host: String,
-    /// Secrets with the certificates that are shown to who asks for them.
+    /// The Secrets with the certificates for these hosts.
     pub certificates: Vec<Name>,
-    /// On whose claim to the host it relies; `None` if it only opens the port.
+    /// The claimant of the host, or `None` if the listener only opens the port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub claimant: Option<Claimant>,
 }
 
-/// A namespaced object.
+/// The name of a namespaced object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Name {
@@ -132,67 +134,67 @@ pub struct Name {
 }
 
 impl Name {
-    /// From its parts.
+    /// Creates a name.
     #[must_use]
     pub fn new(namespace: &str, name: &str) -> Self {
         Self { namespace: namespace.to_owned(), name: name.to_owned() }
     }
 }
 
-/// Rules for the requests of some ports and hosts.
+/// Rules for requests to a set of ports and hosts.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Route {
-    /// At these ports.
+    /// The ports.
     pub ports: Vec<u16>,
-    /// For hosts of these patterns.
+    /// The host patterns.
     pub hosts: Vec<String>,
-    /// Not for these: another listener of the same Gateway has them.
+    /// Excluded host patterns, which belong to other listeners of the same Gateway.
     pub except: Vec<String>,
-    /// It is for TLS that ends at the backend: only hosts and backends count.
+    /// Whether this is a TLS passthrough route, which uses only hosts and backends.
     pub passthrough: bool,
-    /// Each of them.
+    /// The rules.
     pub rules: Vec<Rule>,
-    /// On whose claim to the hosts it relies; `None` for the cluster's own routes.
+    /// The claimant of the hosts, or `None` for the cluster's own routes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub claimant: Option<Claimant>,
 }
 
-/// Requests of one kind, and what becomes of them.
+/// Request matches and how matching requests are handled.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Rule {
-    /// Any of these; all requests where there is none.
+    /// The rule applies if any of these matches. Empty matches all requests.
     pub matches: Vec<Match>,
-    /// Only clients of these ranges; all where there is none.
+    /// The allowed client CIDRs. Empty allows all.
     pub clients: Vec<IpNet>,
-    /// Clients of these ranges are refused.
+    /// The denied client CIDRs.
     pub refused_clients: Vec<IpNet>,
-    /// Whether a request in the clear is sent to HTTPS.
+    /// Whether plain HTTP requests are redirected to HTTPS.
     pub to_https: ToHttps,
-    /// What is done with request and answer, in this order.
+    /// Filters for the request and response, applied in order.
     pub filters: Vec<Filter>,
-    /// Who answers, by weight.
+    /// The weighted backends.
     pub backends: Vec<Backend>,
-    /// How long the whole answer may take, in milliseconds; no limit where absent.
+    /// Timeout for the whole request in milliseconds, or `None` for no limit.
     pub request_timeout: Option<u64>,
-    /// How long one backend may take until its answer begins, in milliseconds.
+    /// Timeout for one backend's response headers, in milliseconds.
     pub backend_timeout: Option<u64>,
-    /// Largest body of a request, in bytes.
+    /// Maximum request body size in bytes.
     pub body_limit: Option<u64>,
-    /// When a backend is asked again although it got the request.
+    /// The retry policy for requests that reached a backend.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry: Option<Retry>,
 }
 
 impl Rule {
-    /// Makes it answer 503 to whatever it matches. Dropping it instead would hand its paths to a wider rule.
+    /// Makes the rule respond with 503 to everything that it matches. Dropping it would hand its paths to a wider rule.
     pub(crate) fn block(&mut self) {
         let matches = std::mem::take(&mut self.matches);
         *self = Self { matches, filters: vec![Filter::Answer(503)], ..Self::default() };
     }
 
-    /// Whether it keeps some or all clients from its paths.
+    /// Returns whether the rule denies some or all clients.
     pub(crate) fn is_restricted(&self) -> bool {
         let mut filters = self.filters.iter().chain(self.backends.iter().flat_map(|backend| &backend.filters));
         !self.clients.is_empty()
@@ -201,62 +203,62 @@ impl Rule {
     }
 }
 
-/// When a backend is asked again.
+/// A retry policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Retry {
-    /// After answers with these statuses, besides those that do not come.
+    /// Status codes to retry, in addition to requests that got no response.
     pub codes: Vec<u16>,
-    /// So often at most, besides the first time.
+    /// Maximum number of retries after the first attempt.
     pub attempts: u64,
-    /// Least time between two, in milliseconds.
+    /// Minimum delay between attempts, in milliseconds.
     pub backoff: u64,
 }
 
-/// Whether a request in the clear is sent to HTTPS.
+/// When plain HTTP requests are redirected to HTTPS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum ToHttps {
     /// Never.
     #[default]
     Never,
-    /// Where there is a certificate for its host.
+    /// If there is a certificate for the host.
     WithCertificate,
     /// Always.
     Always,
 }
 
-/// A condition on a request: all parts have to hold.
+/// A request match. All its conditions must hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Match {
-    /// Its path.
+    /// The path condition.
     pub path: PathMatch,
-    /// Its method; any where empty.
+    /// The method. Empty matches any.
     pub method: String,
-    /// Its headers, by lower-case name.
+    /// Header conditions, with lower-case names.
     pub headers: Vec<ValueMatch>,
-    /// Its query's parameters.
+    /// Query parameter conditions.
     pub query: Vec<ValueMatch>,
     /// For an Ingress: the text by whose length ingress-nginx orders this path, whether it is a prefix or an expression.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub location: String,
-    /// It takes precedence over all other paths of its host, except ACME challenges.
+    /// Whether it takes precedence over all other paths of its host, except ACME challenges.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub whole_host: bool,
 }
 
-/// A condition on a path. Paths are as [`crate::path::canonical`] has them.
+/// A path condition, evaluated on the output of [`crate::path::canonical`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum PathMatch {
-    /// Whatever nothing else wants.
+    /// Matches any path, with the lowest precedence.
     Any,
-    /// It is this.
+    /// Matches exactly this path.
     Exact(String),
-    /// It begins with these elements: `/a` covers `/a` and `/a/b`, not `/ab`.
+    /// Matches whole leading segments: `/a` covers `/a` and `/a/b`, but not `/ab`.
     Prefix(String),
-    /// It matches this expression from its start; without regard to case where `true`.
+    /// Matches a regular expression anchored at the start. The flag makes it case-insensitive.
     Regex(String, bool),
 }
 
@@ -266,116 +268,115 @@ impl Default for PathMatch {
     }
 }
 
-/// A named value that has to be there.
+/// A required header or query parameter.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ValueMatch {
-    /// Its name.
+    /// The name.
     pub name: String,
-    /// What it is.
+    /// The expected value.
     pub value: String,
-    /// `value` is an expression that it matches as a whole.
+    /// Whether `value` is a regular expression that must match the whole value.
     pub regex: bool,
 }
 
-/// What is done with a request or its answer.
+/// An action on a request or its response.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Filter {
-    /// Changes the request's headers.
+    /// Modifies the request headers.
     RequestHeaders(HeaderChange),
-    /// Changes the answer's headers.
+    /// Modifies the response headers.
     ResponseHeaders(HeaderChange),
-    /// Sends the client elsewhere.
+    /// Responds with a redirect.
     Redirect(Redirect),
-    /// Asks the backend for something else.
+    /// Rewrites the host or path sent to the backend.
     Rewrite(Rewrite),
-    /// Sends a copy to another backend, whose answer nobody hears.
+    /// Sends a copy to another backend and ignores its response.
     Mirror(Mirror),
-    /// Answers with this status, and asks nobody.
+    /// Responds with this status without contacting a backend.
     Answer(u16),
-    /// Answers an authority that gives certificates: what the path's expression caught, and this thumbprint of our account there
-    /// (RFC 8555, section 8.1).
+    /// Responds to an ACME challenge with the captured token and this account thumbprint (RFC 8555, section 8.1).
     Challenge(String),
-    /// Tells browsers which other origins may read the answer.
+    /// Applies a CORS policy.
     Cors(Cors),
 }
 
-/// What pages of other origins may do. In each list `*` stands for all.
+/// A CORS policy. In each list, `*` matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Cors {
-    /// Which origins: `scheme://host[:port]`, where the host may begin with a wildcard.
+    /// The allowed origins, as `scheme://host[:port]`. The host may start with a wildcard.
     pub origins: Vec<String>,
-    /// By which methods they may ask.
+    /// The allowed methods.
     pub methods: Vec<String>,
-    /// Which headers they may send.
+    /// The allowed request headers.
     pub headers: Vec<String>,
-    /// Which headers of the answer they may read.
+    /// The exposed response headers.
     pub exposed: Vec<String>,
-    /// Whether they may send cookies.
+    /// Whether credentials are allowed.
     pub credentials: bool,
-    /// How long a browser may remember this, in seconds.
+    /// How long a browser may cache a preflight response, in seconds.
     pub max_age: u64,
 }
 
-/// Changes headers: sets, adds, then removes.
+/// Header modifications, applied in the order set, add, remove.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct HeaderChange {
-    /// Replaced.
+    /// Headers to replace.
     pub set: Vec<(String, String)>,
-    /// Added to what is there.
+    /// Headers to append.
     pub add: Vec<(String, String)>,
-    /// Taken away.
+    /// Headers to remove.
     pub remove: Vec<String>,
 }
 
-/// Where a client is sent; what is absent stays as it was asked.
+/// A redirect target. Unset parts are taken from the request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Redirect {
     /// `http` or `https`.
     pub scheme: Option<String>,
-    /// To this host.
+    /// The host.
     pub host: Option<String>,
-    /// At this port.
+    /// The port.
     pub port: Option<u16>,
-    /// For this path.
+    /// The path.
     pub path: Option<PathChange>,
-    /// By this status.
+    /// The status code.
     pub status: u16,
 }
 
-/// What a backend is asked for instead.
+/// A rewrite of the request sent to the backend.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Rewrite {
-    /// This host.
+    /// The new host.
     pub host: Option<String>,
-    /// This path.
+    /// The new path.
     pub path: Option<PathChange>,
 }
 
-/// How a path is changed.
+/// A path modification.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum PathChange {
-    /// It is this.
+    /// Replaces the whole path.
     Full(String),
-    /// The prefix that matched is replaced.
+    /// Replaces the matched prefix.
     Prefix(String),
-    /// It is this, where `$1` and so on are what the expression of the path caught.
+    /// Replaces the whole path, expanding `$1` and so on to the captures of the path's regular expression.
     Captures(String),
 }
 
-/// A copy of requests.
+/// Request mirroring.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Mirror {
-    /// Who gets it.
+    /// The backend that receives the copies.
     pub backend: Backend,
-    /// Of so many requests in a million.
+    /// The number of requests per million to mirror.
     pub per_million: u32,
 }
 
@@ -383,15 +384,15 @@ pub struct Mirror {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Backend {
-    /// The Service; an empty name stands for one that is not there or not allowed: it answers 500.
+    /// The Service. An empty name means that it is missing or not permitted, and the proxy responds with 500.
     pub service: Name,
-    /// Which of its ports.
+    /// The Service port.
     pub port: Port,
-    /// How often it is chosen, beside the others of the rule.
+    /// The weight relative to the rule's other backends.
     pub weight: u32,
-    /// How it is spoken to, where the Service does not say.
+    /// The protocol to use if the Service does not specify one.
     pub speaks: Speaks,
-    /// What is done for this one only.
+    /// Filters that apply only to this backend.
     pub filters: Vec<Filter>,
 }
 
@@ -399,9 +400,9 @@ pub struct Backend {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Port {
-    /// The Service's own number.
+    /// The Service port's number.
     Number(u16),
-    /// Its name.
+    /// The Service port's name.
     Name(String),
 }
 
@@ -411,16 +412,16 @@ impl Default for Port {
     }
 }
 
-/// How a backend is spoken to.
+/// The protocol used to reach a backend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Speaks {
     /// HTTP/1.1.
     #[default]
     Http1,
-    /// HTTP/2 in the clear, with prior knowledge: gRPC.
+    /// Cleartext HTTP/2 with prior knowledge, as for gRPC.
     H2c,
-    /// HTTPS with whatever certificate.
+    /// HTTPS without certificate verification.
     Https,
 }
 
@@ -429,7 +430,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_form_is_read_for_ever() {
+    fn decodes_v1_sources() {
         let sample = r#"{"needs":1,"created":"2026-01-01T00:00:00Z","listeners":[{"port":443,"protocol":"https","host":"a.test","certificates":[{"namespace":"d","name":"tls"}]}],"routes":[{"ports":[80,443],"hosts":["a.test"],"except":[],"passthrough":false,"rules":[{"matches":[{"path":{"exact":"/a"},"method":"GET","headers":[{"name":"x","value":"1","regex":false}],"query":[]}],"clients":["10.0.0.0/8"],"refusedClients":[],"toHttps":"withCertificate","filters":[{"redirect":{"scheme":"https","host":null,"port":null,"path":{"prefix":"/b"},"status":302}}],"backends":[{"service":{"namespace":"d","name":"web"},"port":{"number":80},"weight":1,"speaks":"h2c","filters":[]}],"requestTimeout":null,"backendTimeout":500,"bodyLimit":null}]}]}"#;
         let read: Source = serde_json::from_str(sample).expect("the sample");
         assert_eq!(serde_json::to_string(&read).expect("JSON"), sample);
@@ -444,7 +445,7 @@ mod tests {
         let own = r#"{"dedicated":[{"gateway":{"namespace":"d","name":"a"},"addresses":["192.0.2.1"],"listeners":[],"routes":[]}]}"#;
         let read: Source = serde_json::from_str(own).expect("the sample");
         assert!(serde_json::to_string(&read).expect("JSON").ends_with(&own[1..]));
-        let later: Source = serde_json::from_str(r#"{"needs":9,"later":1,"routes":[{}]}"#).expect("a later release's");
+        let later: Source = serde_json::from_str(r#"{"needs":9,"later":1,"routes":[{}]}"#).expect("a newer version's source");
         assert!(later.needs > LEVEL);
     }
 }

@@ -1,10 +1,12 @@
-//! All sources as one table: port, host, then path, method, headers and parameters. Main type: [`Table`].
+//! The routing table built from all sources. Lookup is by port, host, and then path, method, headers and query
+//! parameters. See <https://gateway-api.sigs.k8s.io/reference/spec/#httprouterule>.
 //!
-//! The more specific wins, as the Gateway API orders it: host, exact path, longer prefix, method, headers, parameters; of equals the older
-//! object, then the first by name. The expressions of Ingresses rank among the prefixes by their length, as in ingress-nginx.
-//! A request that no rule of its own host matches goes to those of wider patterns, unless they are another namespace's.
-//! A Gateway with addresses of its own has a table of its own ([`Table::at`]).
-//! Spec: <https://gateway-api.sigs.k8s.io/reference/spec/#httprouterule>.
+//! The most specific match wins, in the Gateway API's order: host, exact path, longer prefix, method, headers,
+//! parameters. Ties go to the older object, then to the first by name. Ingress regular expressions rank among prefixes
+//! by their length, as in ingress-nginx.
+//!
+//! A request that matches no rule of its own host falls back to wider patterns, unless they belong to another
+//! namespace. A Gateway with dedicated addresses has its own table ([`Table::at`]).
 
 mod matcher;
 
@@ -22,13 +24,13 @@ use crate::regex::{OutOfSteps, Steps};
 use crate::source::{Dedicated, Filter, LEVEL, Listener, Match, Name, Protocol, Route, Rule, Source};
 use matcher::Matcher;
 
-/// See the file's head.
+/// A compiled routing table.
 #[derive(Debug, Default)]
 pub struct Table {
     ports: BTreeMap<u16, PortTable>,
-    /// Of Gateways with addresses of their own.
+    /// The tables of Gateways with dedicated addresses.
     gateways: HashMap<Name, Table>,
-    /// Which of them has a port of an address.
+    /// The Gateway that owns each address and port.
     addresses: HashMap<(IpAddr, u16), Name>,
     /// The owners of hosts. Empty in a Gateway's own table.
     claims: Ledger,
@@ -37,12 +39,12 @@ pub struct Table {
 #[derive(Debug, Default)]
 struct PortTable {
     protocols: BTreeSet<Protocol>,
-    /// The patterns of hosts that its listeners are for.
+    /// The host patterns of the port's listeners.
     listeners: BTreeSet<String>,
-    /// Secrets by the pattern of hosts that they are for.
+    /// Certificate Secrets by host pattern.
     certificates: HashMap<String, Vec<(Name, Option<Claimant>)>>,
     hosts: HashMap<String, Vec<Entry>>,
-    /// For TLS that ends at the backend.
+    /// TLS passthrough entries by host pattern.
     streams: HashMap<String, Vec<Entry>>,
 }
 
@@ -54,48 +56,48 @@ struct Entry {
     rule: Arc<Rule>,
 }
 
-/// What keeps the entries of a route from some hosts of their pattern.
+/// Excludes a route's entries from some of the hosts that their pattern matches.
 #[derive(Debug)]
 struct Scope {
     except: Vec<String>,
     claimant: Option<Claimant>,
 }
 
-/// A request, as rules see it.
+/// The parts of a request that rules match on.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked<'a> {
-    /// The port it came to.
+    /// The port that it arrived on.
     pub port: u16,
-    /// Its host: [`host::of_authority`].
+    /// The host, from [`host::of_authority`].
     pub host: &'a str,
-    /// Its path, as written.
+    /// The raw path.
     pub path: &'a str,
-    /// Its query, without the question mark.
+    /// The query string, without the question mark.
     pub query: &'a str,
-    /// Its method.
+    /// The method.
     pub method: &'a Method,
-    /// Its headers.
+    /// The headers.
     pub headers: &'a HeaderMap,
 }
 
-/// The rule that a request falls under.
+/// The result of routing a request.
 #[derive(Clone, Debug)]
 pub struct Found {
-    /// It.
+    /// The matching rule.
     pub rule: Arc<Rule>,
-    /// What follows the prefix that matched, as [`canonical`] has it; the whole path where none did.
+    /// The [`canonical`] path after the matched prefix, or the whole path if the match was not a prefix.
     pub rest: String,
-    /// What the expression of the path caught, the whole first.
+    /// The captures of the path's regular expression, starting with the whole match.
     pub captures: Vec<String>,
 }
 
 impl Table {
-    /// Of all sources, by the name of their objects.
+    /// Builds a table from sources and the names of their objects.
     pub fn new<'a>(sources: impl IntoIterator<Item = (&'a str, &'a Source)>) -> Self {
         Self::with_cache(sources, &mut RegexCache::default())
     }
 
-    /// The same, reusing the expressions that were compiled for the previous table.
+    /// Like [`Table::new`], but reuses the expressions that were compiled for the previous table.
     pub fn with_cache<'a>(sources: impl IntoIterator<Item = (&'a str, &'a Source)>, cache: &mut RegexCache) -> Self {
         let mut sources: Vec<_> = sources.into_iter().collect();
         sources.sort_by_key(|(name, source)| (source.created.as_str(), *name));
@@ -110,7 +112,7 @@ impl Table {
                 table.add(&blocked, cache);
             }
         }
-        // An authority asks wherever a host's name leads.
+        // A CA validates a host at whichever address it resolves to, so every Gateway needs the challenge routes.
         let challenges = sources.iter().flat_map(|(_, source)| &source.routes).filter(|route| is_challenge(route));
         let challenges: Vec<Route> = challenges.cloned().collect();
         for own in table.gateways.values_mut() {
@@ -130,7 +132,7 @@ impl Table {
     }
 
     fn rank(&mut self) {
-        // Stable: of equals the first source stays first.
+        // The sort is stable, so the earlier source wins ties.
         let hosts = self.ports.values_mut().flat_map(|port| port.hosts.values_mut());
         hosts.for_each(|entries| entries.sort_by(|one, other| other.matcher.rank.cmp(&one.matcher.rank)));
     }
@@ -176,19 +178,19 @@ impl Table {
         }
     }
 
-    /// The ports to listen at, and how they are spoken to.
+    /// Iterates over the ports to listen on and their protocols.
     pub fn ports(&self) -> impl Iterator<Item = (u16, &BTreeSet<Protocol>)> {
         let wanted = self.ports.iter().filter(|(_, port)| !port.protocols.is_empty());
         wanted.map(|(number, port)| (*number, &port.protocols))
     }
 
-    /// Whether any Gateway is reached at an address of its own.
+    /// Returns whether any Gateway has a dedicated address.
     #[must_use]
     pub fn has_addresses(&self) -> bool {
         !self.addresses.is_empty()
     }
 
-    /// What is served at a port of a Gateway's own address, or of the nodes' where none is given.
+    /// Returns the table for a port of a Gateway's dedicated address, or the shared table if `address` is `None`.
     #[must_use]
     pub fn at(&self, address: Option<IpAddr>, port: u16) -> Option<&Self> {
         address.map_or(Some(self), |address| self.gateways.get(self.addresses.get(&(address, port))?))
@@ -202,7 +204,7 @@ impl Table {
         !protocols.contains(&Protocol::Http) || (port != crate::acme::HTTP && protocols.len() > 1)
     }
 
-    /// Whether a host is another listener's than the one that the client named in its handshake (RFC 9110, section 15.5.20).
+    /// Returns whether `host` belongs to a different listener than the SNI name `named` (RFC 9110, section 15.5.20).
     #[must_use]
     pub fn is_misdirected(&self, port: u16, named: &str, host: &str) -> bool {
         let Some(port) = self.ports.get(&port) else { return false };
@@ -210,7 +212,7 @@ impl Table {
         named != host && listener(host).is_some_and(|own| Some(own) != listener(named))
     }
 
-    /// The Secrets whose certificates are for this host, the best first.
+    /// Returns the certificate Secrets for a host, best match first.
     pub fn certificates<'a>(&'a self, port: u16, host: &'a str) -> impl Iterator<Item = &'a Name> {
         let port = self.ports.get(&port);
         let all = host::patterns(host).filter_map(move |pattern| port?.certificates.get_key_value(&pattern));
@@ -221,26 +223,26 @@ impl Table {
         })
     }
 
-    /// Every Service that a rule names.
+    /// Returns every Service that a rule refers to.
     pub fn services(&self) -> BTreeSet<Name> {
         let ports = self.gateways.values().chain([self]).flat_map(|table| table.ports.values());
         let entries = ports.flat_map(|port| port.hosts.values().chain(port.streams.values()).flatten());
         entries.flat_map(|entry| entry.rule.backends()).map(|backend| backend.service.clone()).collect()
     }
 
-    /// Whether TLS at this port may end at a backend.
+    /// Returns whether this port has TLS passthrough routes.
     #[must_use]
     pub fn passes(&self, port: u16) -> bool {
         self.ports.get(&port).is_some_and(|port| !port.streams.is_empty())
     }
 
-    /// Whether TLS at this port may end here.
+    /// Returns whether this port terminates TLS.
     #[must_use]
     pub fn terminates(&self, port: u16) -> bool {
         self.ports.get(&port).is_some_and(|port| port.protocols.contains(&Protocol::Https))
     }
 
-    /// The rule for TLS that a client wants with this host, where it ends at a backend.
+    /// Returns the TLS passthrough rule for an SNI name.
     #[must_use]
     pub fn stream(&self, port: u16, host: &str) -> Option<Arc<Rule>> {
         let streams = &self.ports.get(&port)?.streams;
@@ -250,7 +252,7 @@ impl Table {
         })
     }
 
-    /// The rule for a request. It answers 503 if the request's expressions would take too long to match.
+    /// Returns the rule for a request. The rule responds with 503 if regular expression matching exceeds its budget.
     #[must_use]
     pub fn find(&self, asked: &Asked<'_>) -> Option<Found> {
         let (hosts, path) = (&self.ports.get(&asked.port)?.hosts, canonical(asked.path));
@@ -266,7 +268,7 @@ impl Table {
         Some(Found { rule: entry.rule.clone(), rest, captures })
     }
 
-    /// The entry for a request, among those of one pattern of hosts.
+    /// Selects the entry for a request among those of one host pattern.
     fn choose<'a>(
         &'a self,
         entries: &'a [Entry],
@@ -294,7 +296,7 @@ impl Table {
         Ok(chosen)
     }
 
-    /// Those entries of a pattern that are for this host of the pattern.
+    /// Returns the entries of a pattern that apply to `host`.
     fn candidates<'a, 'h>(
         &'a self,
         entries: &'a [Entry],
@@ -308,7 +310,7 @@ impl Table {
     }
 }
 
-/// A rule and its matches. The rule is blocked if one of its expressions is not compiled.
+/// Compiles a rule's matches. The rule is blocked if one of its expressions cannot be compiled.
 fn compile(mut rule: Rule, is_challenge: bool, cache: &mut RegexCache) -> (Arc<Rule>, Vec<Arc<Matcher>>) {
     let mut matchers = |rule: &Rule| -> Option<Vec<Arc<Matcher>>> {
         let all = [Match::default()];
@@ -327,7 +329,8 @@ fn is_challenge(route: &Route) -> bool {
 }
 
 impl Rule {
-    /// A backend by weight, for a number that `random` draws below the sum of all weights; none where nobody has any.
+    /// Selects a backend by weight. `random` returns a number below the total weight. Returns `None` if all weights are
+    /// zero.
     pub fn choose(&self, random: impl FnOnce(u64) -> u64) -> Option<&crate::Backend> {
         let total: u64 = self.backends.iter().map(|backend| u64::from(backend.weight)).sum();
         let mut left = if total == 0 { return None } else { random(total) };
@@ -339,7 +342,7 @@ impl Rule {
         })
     }
 
-    /// All that it may ask, copies included.
+    /// Iterates over all backends, including mirrors.
     pub fn backends(&self) -> impl Iterator<Item = &crate::Backend> {
         let filters = self.filters.iter().chain(self.backends.iter().flat_map(|backend| &backend.filters));
         let mirrors = filters.filter_map(|filter| match filter {

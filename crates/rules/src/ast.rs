@@ -92,7 +92,7 @@ pub(crate) struct Comprehension {
     pub(crate) body: Expr,
 }
 
-/// What a comprehension makes of the values of its body.
+/// How a comprehension combines the values of its body.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fold {
     All,

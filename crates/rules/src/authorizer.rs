@@ -1,5 +1,6 @@
-//! `authorizer`: what rules ask about rights. Main type: [`Question`]. Spec:
-//! <https://kubernetes.io/docs/reference/using-api/cel/#kubernetes-authorizer-library>.
+//! The `authorizer` library, with which expressions check permissions.
+//!
+//! See <https://kubernetes.io/docs/reference/using-api/cel/#kubernetes-authorizer-library>.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use crate::value::Value;
 /// Cost units of one check, as upstream: an expression can make two.
 const CHECK_COST: u64 = 350_000;
 
-/// Cost units for copying a [`Question`], apart from its text.
+/// Cost units for copying an [`AccessCheck`], apart from its text.
 const COPY_COST: u64 = 10;
 
 pub(crate) const FUNCTIONS: Declarations = &[
@@ -21,32 +22,32 @@ pub(crate) const FUNCTIONS: Declarations = &[
     (Returns::Text, &["error", "reason"]),
 ];
 
-/// What is asked: may somebody do this?
+/// The attributes of an authorization check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Question {
-    /// A path, where it is not about a resource.
+    /// The URL path, for a non-resource check.
     pub path: String,
-    /// Group of the resource.
+    /// The API group of the resource.
     pub group: String,
-    /// The resource, plural.
+    /// The plural resource name.
     pub resource: String,
-    /// A part of it.
+    /// The subresource.
     pub subresource: String,
-    /// Its namespace.
+    /// The namespace of the object.
     pub namespace: String,
-    /// Its name.
+    /// The name of the object.
     pub name: String,
-    /// What is done.
+    /// The verb.
     pub verb: String,
-    /// Namespace and name of the account that it is asked for, where that is not who sent the request.
+    /// The namespace and name of a ServiceAccount to check instead of the requesting user.
     pub account: Option<(String, String)>,
-    /// Selector of fields.
+    /// The field selector.
     pub fields: String,
-    /// Selector of labels.
+    /// The label selector.
     pub labels: String,
 }
 
-/// Who answers: whether it is allowed, and why.
+/// The callback that decides a check. Returns whether it is allowed, and the reason.
 pub type Ask = dyn Fn(&Question) -> (bool, String) + Send + Sync;
 
 /// The `authorizer` variable, or a check that is being built from it.

@@ -1,7 +1,7 @@
-//! Finds the type of an expression and estimates its worst-case cost. Main function: [`Rule::check`].
-//! Spec: <https://kubernetes.io/docs/reference/using-api/cel/#estimated-cost-limits>.
+//! Finds the type of an expression and estimates its worst-case cost.
 //!
-//! The checker is more lenient than upstream's: it does not check most function arguments, which fail at run time instead.
+//! The checker is more lenient than upstream's: it does not check most function arguments, which fail at run time
+//! instead. See <https://kubernetes.io/docs/reference/using-api/cel/#estimated-cost-limits>.
 
 use crate::ast::{Binding, CompileError, Comprehension, Element, Expr, Fold, Kind, Operator, Selection};
 use crate::estimate::{self, traversal};

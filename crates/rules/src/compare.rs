@@ -54,7 +54,7 @@ fn same_items(meter: &Meter<'_>, left: &List, right: &List) -> Outcome<bool> {
     Ok(true)
 }
 
-/// The index of the first item that equals `wanted`.
+/// The index of the first item that equals `needle`.
 pub(crate) fn position<'a>(
     meter: &Meter<'_>,
     items: impl IntoIterator<Item = &'a Value>,

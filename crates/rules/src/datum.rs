@@ -1,4 +1,4 @@
-//! The values that callers pass to expressions and get back from them. Main type: [`Datum`].
+//! The values that callers pass to expressions and get back from them.
 
 use std::sync::Arc;
 

@@ -1,9 +1,11 @@
-//! CEL as Kubernetes defines it, with limits on size, depth, time and memory. Main types: [`Rule`], [`Datum`], [`Steps`].
-//! Spec: <https://kubernetes.io/docs/reference/using-api/cel/>.
+//! CEL as Kubernetes defines it, with limits on size, depth, time and memory.
 //!
-//! [`Rule::read`] parses an expression. [`Rule::check`] finds its type and estimates its cost when it is stored. [`Rule::ask`]
-//! evaluates it, and charges each operation to a budget before the operation runs, so safety never depends on the estimate.
-//! Evaluation is deterministic: it has no clock and no randomness, and maps iterate in key order.
+//! [`Rule::read`] parses an expression. [`Rule::check`] finds its type and estimates its cost when it is stored.
+//! [`Rule::evaluate`] evaluates it, and charges each operation to a budget ([`Steps`]) before the operation runs, so
+//! safety never depends on the estimate. Evaluation is deterministic: it has no clock and no randomness, and maps
+//! iterate in key order.
+//!
+//! See <https://kubernetes.io/docs/reference/using-api/cel/>.
 
 mod ast;
 pub mod authorizer;
@@ -31,7 +33,7 @@ pub use meter::{BYTES_PER_UNIT, COST_EXCEEDED, EXPRESSION_COST_MAX, Steps};
 pub use seen::Seen;
 pub use types::Type;
 
-/// Bytes of an expression. Upstream allows as many code points.
+/// Maximum length of an expression, in bytes. Upstream allows as many code points.
 const TEXT_MAX: usize = 100_000;
 
 /// A parsed expression.

@@ -1,7 +1,9 @@
-//! Names of fields as rules write them. Spec:
+//! Escaping of field names for use as CEL identifiers.
+//!
+//! See
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#validation-expression-examples>.
 
-/// Words that an expression cannot use as a name.
+/// Reserved words, which cannot be identifiers.
 const RESERVED: &[&str] = &[
     "true",
     "false",
@@ -26,13 +28,13 @@ const RESERVED: &[&str] = &[
     "while",
 ];
 
-/// Whether an expression cannot use this as a name.
+/// Returns whether a name is a reserved word.
 #[must_use]
 pub fn is_reserved(name: &str) -> bool {
     RESERVED.contains(&name)
 }
 
-/// A field's name as an identifier.
+/// Escapes a field name as a CEL identifier.
 #[must_use]
 pub fn escaped(name: &str) -> String {
     if RESERVED.contains(&name) {

@@ -1,9 +1,11 @@
-//! Regular expressions with Go's syntax and meaning, and with a size limit. Main function: [`compile`].
-//! Spec: <https://pkg.go.dev/regexp/syntax>.
+//! Regular expressions with Go's syntax and semantics, and with a size limit.
 //!
-//! The `regex` crate differs from Go in ways that matter: its `\d`, `\w`, `\s` and `\b` match Unicode, it has no `\Q...\E`, it
-//! rejects literal braces and `[\w-.]`, and it gives `&&`, `--` and `[` a meaning inside a class. So a pattern is parsed as Go
-//! parses it and written again in the crate's syntax. The same pass estimates the compiled size, so nothing large is ever built.
+//! The `regex` crate differs from Go in ways that matter: its `\d`, `\w`, `\s` and `\b` match Unicode, it has no
+//! `\Q...\E`, it rejects literal braces and `[\w-.]`, and it gives `&&`, `--` and `[` a meaning inside a class. So a
+//! pattern is parsed as Go parses it and rewritten in the crate's syntax. The same pass estimates the compiled size, so
+//! nothing large is ever built.
+//!
+//! See <https://pkg.go.dev/regexp/syntax>.
 
 pub(crate) mod cache;
 mod class;
@@ -13,7 +15,7 @@ use regex::{Regex, RegexBuilder};
 
 pub(crate) use translate::translate;
 
-/// Bytes of a pattern.
+/// Maximum length of a pattern, in bytes.
 pub const PATTERN_MAX: usize = 32 << 10;
 
 /// The largest estimated size of a compiled pattern, in bytes. `[\pL\pN]{1,256}` fits, and so do 60,000 ASCII characters.

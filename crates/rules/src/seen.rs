@@ -1,4 +1,4 @@
-//! Which fields of a variable a rule looks at, so that only those are made for it. Main type: [`Seen`].
+//! Tracks which fields of a variable the rules read, so that only those need converting to CEL values.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::ast::{Expr, Kind};
 use crate::{Rule, names};
 
-/// What is looked at of a value: all of it, or some fields.
+/// The parts of a value that rules read: all of it, or some fields.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Seen {
     whole: bool,
@@ -14,7 +14,7 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// What these rules look at in variables of these names.
+    /// Collects the fields that `rules` read from the named variables.
     #[must_use]
     pub fn by<'a>(rules: impl IntoIterator<Item = &'a Rule>, variables: &[&str]) -> Self {
         let mut seen = Self::default();
@@ -22,7 +22,7 @@ impl Seen {
         seen
     }
 
-    /// What is looked at below a field; `None` where that field plays no part.
+    /// Returns the usage below a field, or `None` if the field is not read.
     #[must_use]
     pub fn below(&self, field: &str) -> Option<&Self> {
         if self.whole { Some(self) } else { self.fields.get(&*key(field)) }
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_rules_name_is_seen() {
+    fn tracks_only_referenced_fields() {
         let seen = |rules: &[&str]| {
             let rules: Vec<Rule> = rules.iter().map(|text| Rule::read(text).unwrap()).collect();
             Seen::by(&rules, &["self", "oldSelf"])

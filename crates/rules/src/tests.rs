@@ -201,7 +201,7 @@ fn expressions_query_the_authorizer() {
 }
 
 #[test]
-fn a_policy_makes_patches() {
+fn policy_expressions_build_patches() {
     let patch = r#"[JSONPatch{op: "add", path: "/a/" + jsonpatch.escapeKey("x/y"), value: Object.spec{n: self.max}}]"#;
     let expect = json!([{ "op": "add", "path": "/a/x~1y", "value": { "n": 5 } }]);
     assert_eq!(ask(patch).and_then(|made| made.to_json()), Ok(expect));

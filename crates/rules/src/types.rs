@@ -1,5 +1,6 @@
-//! Static types, with the largest size that a value can have. Main type: [`Type`].
-//! Spec: <https://kubernetes.io/docs/reference/using-api/cel/#type-system-integration>.
+//! Static types, with the largest size that a value can have.
+//!
+//! See <https://kubernetes.io/docs/reference/using-api/cel/#type-system-integration>.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -9,7 +10,7 @@ use serde_json::Value;
 
 use crate::names;
 
-/// Bytes of a request. They limit the size of a value whose schema has no limit.
+/// Maximum size of a request, in bytes. It limits the size of a value whose schema has no limit.
 pub const REQUEST_BYTES: u64 = 3 << 20;
 
 /// Levels of an inferred type. Deeper ones become `dyn`, so that operations on types take constant time and stack.
@@ -20,7 +21,7 @@ const DEPTH_MAX: usize = 16;
 pub enum Type<'a> {
     /// `dyn`.
     Any,
-    /// `dyn` of a known size, such as `x-kubernetes-int-or-string`. [`crate::Found`] reports it as [`Self::Any`].
+    /// `dyn` of a known size, such as `x-kubernetes-int-or-string`. [`crate::CheckResult`] reports it as [`Self::Any`].
     Sized(u64),
     /// `null`.
     Null,
@@ -181,13 +182,13 @@ impl<'a> Object<'a> {
     }
 }
 
-/// The fewest bytes that a value of a schema takes in a request.
+/// Returns the minimum size in a request of a value of this schema, in bytes.
 #[must_use]
 pub fn least(schema: &Value) -> u64 {
     describe(schema, false).1
 }
 
-/// The type of a schema's values and their fewest bytes in JSON. Visits each part of the schema once.
+/// Returns the type of a schema's values and their minimum size in JSON. Visits each part of the schema once.
 fn describe<'a>(schema: &Value, is_root: bool) -> (Type<'a>, u64) {
     let flag = |name: &str| schema[name] == true;
     let most = |name: &str, each: u64| schema[name].as_u64().unwrap_or((REQUEST_BYTES - 2) / each);

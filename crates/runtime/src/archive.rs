@@ -1,5 +1,6 @@
-//! Images in a tar file: an OCI layout, or what `docker save` writes. Blocking. Main item: [`read`].
-//! Spec: <https://github.com/opencontainers/image-spec/blob/main/image-layout.md>.
+//! Reads images from a tar archive, in OCI layout or `docker save` format. All functions block.
+//!
+//! See <https://github.com/opencontainers/image-spec/blob/main/image-layout.md>.
 
 use std::{
     collections::HashMap,
@@ -12,49 +13,49 @@ use container_types::hex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-/// Entries of an archive; an image has two per layer or so.
+/// Maximum entries in an archive. An image has about two per layer.
 const ENTRIES_MAX: usize = 20_000;
 
-/// Bytes of a manifest, index or configuration: the registries' own limit.
+/// Maximum size of a manifest, index or configuration, the same limit as in registries.
 const JSON_BYTES_MAX: u64 = 4 << 20;
 
-/// Images of an archive.
+/// Maximum images in an archive.
 const IMAGES_MAX: usize = 256;
 
-/// How deep an index may hold another, and how many links may lead to a layer.
+/// Maximum depth of nested indexes, and of link chains to a layer.
 const DEPTH_MAX: usize = 4;
 
-/// Media types of what we write ourselves.
+/// Media types for the manifests generated here.
 pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
 
-/// Why an archive cannot be used.
+/// The reason why an archive cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// It cannot be read.
+    /// The archive cannot be read.
     #[error("the image archive cannot be read")]
     Io(#[from] io::Error),
-    /// It is neither an OCI layout nor a `docker save`.
+    /// The archive is in neither OCI layout nor `docker save` format.
     #[error("the archive has neither index.json nor manifest.json; write it with `docker save` or as an OCI layout")]
     Unknown,
-    /// A part is missing, too large, or does not fit its digest.
+    /// A part is missing, too large, or does not match its digest.
     #[error("the archive's {part} {problem}; write the archive again")]
     Damaged {
-        /// Which part.
+        /// The affected part.
         part: String,
-        /// What is wrong with it.
+        /// The problem with it.
         problem: &'static str,
     },
     /// An image has no name.
     #[error("an image in the archive has no name; save it by name, as `docker save NAME:TAG` does")]
     Nameless,
-    /// Nothing for this machine.
+    /// The archive has no image for this platform.
     #[error("the archive has no image for linux/{0}")]
     Platform(&'static str),
 }
 
-/// A pointer to content.
+/// An OCI content descriptor.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Descriptor {
@@ -69,12 +70,12 @@ pub(crate) struct Descriptor {
 }
 
 impl Descriptor {
-    /// For content of this kind.
+    /// Creates a descriptor with no platform or annotations.
     pub(crate) fn new(media_type: &str, digest: String, size: u64) -> Self {
         Self { media_type: media_type.to_owned(), digest, size, platform: None, annotations: HashMap::new() }
     }
 
-    /// Whether it is for this machine, as far as it says.
+    /// Returns whether the descriptor has no platform or matches this host's.
     pub(crate) fn fits(&self) -> bool {
         self.platform.as_ref().is_none_or(|platform| platform.os == "linux" && platform.architecture == architecture())
     }
@@ -91,7 +92,7 @@ struct Index {
     manifests: Vec<Descriptor>,
 }
 
-/// An image's parts.
+/// An image manifest.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Manifest {
@@ -111,20 +112,20 @@ struct Saved {
     layers: Vec<String>,
 }
 
-/// An image of an archive.
+/// An image found in an archive.
 #[derive(Debug)]
 pub(crate) struct Archived {
-    /// As the archive has them.
+    /// The image's names as given in the archive.
     pub(crate) names: Vec<String>,
     pub(crate) target: Descriptor,
     pub(crate) manifest: Manifest,
     pub(crate) manifest_bytes: Vec<u8>,
     pub(crate) config_bytes: Vec<u8>,
-    /// Where each layer starts in the archive.
+    /// The offset of each layer in the archive.
     pub(crate) layers: Vec<u64>,
 }
 
-/// Finds the images of an archive.
+/// Lists the images in an archive.
 pub(crate) fn read(path: &Path) -> Result<Vec<Archived>, ArchiveError> {
     let mut tar = Tar::open(path)?;
     let images = if let Some(index) = tar.json::<Index>("index.json")? {
@@ -142,13 +143,13 @@ pub(crate) fn read(path: &Path) -> Result<Vec<Archived>, ArchiveError> {
     }
 }
 
-/// Whether an image's configuration says that it is for this machine.
+/// Returns whether an image configuration matches this host's platform.
 pub(crate) fn is_for_us(config: &[u8]) -> bool {
     let platform: Result<Platform, _> = serde_json::from_slice(config);
     platform.is_ok_and(|platform| platform.os == "linux" && platform.architecture == architecture())
 }
 
-/// This machine, as images name it.
+/// Returns the OCI name of this host's architecture.
 pub(crate) fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -157,7 +158,7 @@ pub(crate) fn architecture() -> &'static str {
     }
 }
 
-/// One image with two names is listed twice in an index.
+/// Merges images with the same digest. An index lists an image once per name.
 fn merge(images: impl Iterator<Item = Archived>) -> Vec<Archived> {
     let mut merged: Vec<Archived> = Vec::new();
     for image in images {
@@ -169,10 +170,10 @@ fn merge(images: impl Iterator<Item = Archived>) -> Vec<Archived> {
     merged
 }
 
-/// An entry of an OCI layout; `None` if it is for another platform.
+/// Reads an entry of an OCI layout. Returns `None` if it is for another platform.
 fn layout(tar: &mut Tar, entry: &Descriptor) -> Result<Option<Archived>, ArchiveError> {
     let full = entry.annotations.get("io.containerd.image.name");
-    // A mere tag names no image.
+    // A bare tag is not an image name.
     let reference = entry.annotations.get("org.opencontainers.image.ref.name").filter(|name| name.contains([':', '/']));
     let names = full.or(reference).into_iter().cloned().collect();
     let Some((target, manifest_bytes)) = manifest(tar, entry)? else { return Ok(None) };
@@ -180,13 +181,13 @@ fn layout(tar: &mut Tar, entry: &Descriptor) -> Result<Option<Archived>, Archive
     let config_bytes = tar.blob(&manifest.config.digest)?;
     let layers = manifest.layers.iter().map(|layer| {
         let (offset, size) = tar.locate(&blob_path(&layer.digest))?;
-        if size == layer.size { Ok(offset) } else { Err(damaged(&layer.digest, "has another size than it should")) }
+        if size == layer.size { Ok(offset) } else { Err(damaged(&layer.digest, "has the wrong size")) }
     });
     let layers = layers.collect::<Result<_, _>>()?;
     Ok(Some(Archived { names, target, manifest, manifest_bytes, config_bytes, layers }))
 }
 
-/// The manifest that an entry leads to, through indexes.
+/// Resolves an entry through any indexes to its manifest.
 fn manifest(tar: &mut Tar, entry: &Descriptor) -> Result<Option<(Descriptor, Vec<u8>)>, ArchiveError> {
     let mut entry = entry.clone();
     for _ in 0..DEPTH_MAX {
@@ -206,7 +207,7 @@ fn manifest(tar: &mut Tar, entry: &Descriptor) -> Result<Option<(Descriptor, Vec
     Err(damaged(&entry.digest, "is nested too deeply"))
 }
 
-/// An entry of a `docker save`, for which we write the manifest.
+/// Reads an entry of a `docker save` archive and generates its manifest.
 fn docker(tar: &mut Tar, saved: &Saved) -> Result<Archived, ArchiveError> {
     let (mut layers, mut offsets) = (Vec::new(), Vec::new());
     for name in &saved.layers {
@@ -224,12 +225,12 @@ fn docker(tar: &mut Tar, saved: &Saved) -> Result<Archived, ArchiveError> {
     Ok(Archived { names, target, manifest, manifest_bytes, config_bytes, layers: offsets })
 }
 
-/// What an index lists; `None` if it is none.
+/// Returns the entries of an index, or `None` if `bytes` is not an index.
 pub(crate) fn index(bytes: &[u8]) -> Option<Vec<Descriptor>> {
     serde_json::from_slice(bytes).ok().map(|index: Index| index.manifests)
 }
 
-/// A digest as images name it.
+/// Returns the `sha256:` digest of `bytes`.
 pub(crate) fn sha256(bytes: &[u8]) -> String {
     format!("sha256:{}", hex(&Sha256::digest(bytes)))
 }
@@ -239,14 +240,14 @@ fn damaged(part: &str, problem: &'static str) -> ArchiveError {
 }
 
 fn parse<T: serde::de::DeserializeOwned>(part: &str, bytes: &[u8]) -> Result<T, ArchiveError> {
-    serde_json::from_slice(bytes).map_err(|_| damaged(part, "is not what it should be"))
+    serde_json::from_slice(bytes).map_err(|_| damaged(part, "is malformed"))
 }
 
 fn blob_path(digest: &str) -> String {
     format!("blobs/{}", digest.replace(':', "/"))
 }
 
-/// A tar file and where its entries are.
+/// A tar file with an index of its entries.
 struct Tar {
     file: File,
     entries: HashMap<String, (u64, u64)>,
@@ -305,10 +306,10 @@ impl Tar {
 
     fn blob(&mut self, digest: &str) -> Result<Vec<u8>, ArchiveError> {
         let bytes = self.small(&blob_path(digest))?.ok_or_else(|| damaged(digest, "is missing"))?;
-        if sha256(&bytes) == digest { Ok(bytes) } else { Err(damaged(digest, "does not fit its digest")) }
+        if sha256(&bytes) == digest { Ok(bytes) } else { Err(damaged(digest, "does not match its digest")) }
     }
 
-    /// A layer's digest, and whether it is compressed.
+    /// Returns a layer's digest and whether it is gzip-compressed.
     fn digest(&mut self, offset: u64, size: u64) -> Result<(String, bool), ArchiveError> {
         let (mut hasher, mut magic) = (Sha256::new(), [0; 2]);
         self.file.seek(SeekFrom::Start(offset))?;
@@ -319,7 +320,7 @@ impl Tar {
     }
 }
 
-/// Without `.` and `..`; what leads out of the archive leads nowhere.
+/// Resolves `.` and `..` without leaving the archive's root.
 fn normal(path: &Path) -> String {
     let mut parts: Vec<String> = Vec::new();
     for part in path.components() {

@@ -1,6 +1,8 @@
-//! Control groups as a kubelet's runtime needs them: was something killed for memory, bounds of pods, and cleaning up. Version 1,
-//! hybrid and 2. Setting containers' limits is the low-level runtime's work. Main type: [`Cgroups`].
-//! Spec: <https://docs.kernel.org/admin-guide/cgroup-v2.html> and `cgroup-v1/memory.html` beside it.
+//! Cgroup operations for v1, hybrid and v2 hosts: OOM kill detection, usage, pod limits and cleanup. The OCI runtime
+//! sets container limits.
+//!
+//! See <https://docs.kernel.org/admin-guide/cgroup-v2.html> and
+//! <https://docs.kernel.org/admin-guide/cgroup-v1/memory.html>.
 
 pub(crate) mod huge_pages;
 
@@ -19,36 +21,36 @@ use nix::{
     unistd::Pid,
 };
 
-/// Groups below a pod's that are looked into: a container's, and what a container that manages groups itself made in it.
+/// Maximum depth removed under a pod's cgroup. It covers containers that create nested cgroups.
 const DEPTH: usize = 8;
 
-/// Where control groups are mounted.
+/// The cgroup mount point.
 const ROOT: &str = "/sys/fs/cgroup";
 
-/// Controllers that bound pods.
+/// The controllers that limit pods.
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
-/// CPU time is bounded per so many microseconds, where nobody says.
+/// The default CFS period, in microseconds.
 const CPU_PERIOD: u64 = 100_000;
 
-/// A killed process ends within so long, or hangs in the kernel.
+/// A killed process exits within this time unless it is stuck in the kernel.
 const END_LIMIT: Duration = Duration::from_secs(10);
 
-/// Between two tries to remove a group.
+/// The interval between attempts to remove a cgroup.
 const END_PERIOD: Duration = Duration::from_millis(5);
 
-/// Bytes of a file of counts that are read: `memory.stat`, the longest, has a quarter of them.
+/// Maximum bytes read from a stats file. The largest, `memory.stat`, is a quarter of this.
 const COUNTS_BYTES_MAX: usize = 8192;
 
-/// Said of a file that a group does not have.
+/// The error for writing a file that a cgroup does not have.
 const EPERM: i32 = 1;
 
-/// The hierarchies of this host.
+/// The cgroup hierarchies of this host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Cgroups {
-    /// One hierarchy.
+    /// Cgroup v2.
     Unified(PathBuf),
-    /// One per controller; a hybrid host's memory controller is among them.
+    /// Cgroup v1. This includes hybrid hosts, whose memory controller is on v1.
     PerController(PathBuf),
 }
 
@@ -69,7 +71,7 @@ impl Cgroups {
         matches!(self, Self::Unified(_))
     }
 
-    /// Whether the kernel killed a process of this group for memory.
+    /// Returns whether the OOM killer killed a process in this cgroup.
     pub(crate) fn oom_killed(&self, group: &Path) -> bool {
         let group = relative(group);
         let file = match self {
@@ -81,7 +83,7 @@ impl Cgroups {
         count.and_then(|count| count.trim().parse::<u64>().ok()).is_some_and(|count| count > 0)
     }
 
-    /// Bytes of memory that a group uses; `None` where that is not known.
+    /// Returns a cgroup's memory usage in bytes, or `None` if it is unavailable.
     pub(crate) fn memory(&self, group: &Path) -> Option<i64> {
         let group = relative(group);
         let file = match self {
@@ -91,7 +93,7 @@ impl Cgroups {
         fs::read_to_string(file).ok()?.trim().parse().ok()
     }
 
-    /// What a group has used; `None` where that is not known.
+    /// Returns a cgroup's usage, or `None` if it is unavailable.
     pub(crate) fn usage(&self, group: &Path) -> Option<GroupUsage> {
         let group = relative(group);
         let files = match self {
@@ -111,15 +113,15 @@ impl Cgroups {
         files.read(self.is_unified())
     }
 
-    /// Whether the one hierarchy bounds what a group has on swap disks.
+    /// Returns whether the cgroup supports a v2 swap limit.
     pub(crate) fn has_swap(&self, group: &Path) -> bool {
         matches!(self, Self::Unified(root) if root.join(relative(group)).join("memory.swap.max").exists())
     }
 
-    /// Bounds a group, which is made where it is not there.
+    /// Sets a cgroup's limits, creating it if necessary.
     ///
     /// # Errors
-    /// What the kernel says. A controller that this host lacks bounds nothing.
+    /// Returns the kernel's error. Controllers that the host lacks are skipped.
     pub(crate) fn bound(&self, group: &Path, resources: &Resources) -> io::Result<()> {
         let group = relative(group);
         match self {
@@ -140,7 +142,7 @@ impl Cgroups {
         set_all(&place, &huge_pages::settings(bounds, one))
     }
 
-    /// The hierarchy that bounds huge pages, and whether it is of version 2, as on some hybrid hosts.
+    /// Returns the hierarchy of the hugetlb controller and whether it is v2, as on some hybrid hosts.
     fn huge_pages(&self) -> Option<(PathBuf, bool)> {
         let counts = |root: &Path| {
             let controllers = fs::read_to_string(root.join("cgroup.controllers")).unwrap_or_default();
@@ -150,22 +152,23 @@ impl Cgroups {
             Self::Unified(root) => counts(root).then(|| (root.clone(), true)),
             Self::PerController(root) => {
                 let (own, hybrid) = (root.join("hugetlb"), root.join("unified"));
-                // systemd leaves an empty folder of a controller that it could not mount.
+                // systemd leaves an empty directory for a controller that it could not mount.
                 if own.join("tasks").exists() { Some((own, false)) } else { counts(&hybrid).then_some((hybrid, true)) }
             }
         }
     }
 
-    /// Whether the low-level runtime can bound huge pages: it looks for them where the other controllers are.
+    /// Returns whether the OCI runtime can limit huge pages. It expects hugetlb on the same cgroup version as the other
+    /// controllers.
     pub(crate) fn has_huge_pages(&self) -> bool {
         self.huge_pages().is_some_and(|(_, one)| one == self.is_unified())
     }
 
-    /// Kills what runs in a group and removes it with the groups below it, such as those that a killed shim left. Blocking, until the
-    /// last process has left.
+    /// Kills all processes in a cgroup and removes it with its descendants, such as those that a killed shim left
+    /// behind. Blocks until the last process has exited.
     ///
     /// # Errors
-    /// Where one does not end within [`END_LIMIT`].
+    /// Fails if a process does not exit within [`EXIT_TIMEOUT`].
     pub(crate) fn remove(&self, group: &Path) -> io::Result<()> {
         let group = relative(group);
         if group.as_os_str().is_empty() {
@@ -179,24 +182,25 @@ impl Cgroups {
             }
         };
         for root in roots {
-            // Links name several controllers' common hierarchy: it may be gone by its other name.
+            // Co-mounted controllers are symlinks to one hierarchy, so the cgroup may already be removed.
             remove_when_left(&root.join(group))?;
         }
         Ok(())
     }
 }
 
-/// A file of counts; empty where there is none. The kernel tells no size of these, and gives all that fits in one read.
+/// Reads a stats file, or returns an empty string if it is missing. These files report no size, and one read returns
+/// all that fits.
 fn read(path: PathBuf) -> String {
     let mut bytes = [0; COUNTS_BYTES_MAX];
     let length = fs::File::open(path).and_then(|mut file| file.read(&mut bytes)).unwrap_or(0);
     String::from_utf8_lossy(&bytes[..length]).into_owned()
 }
 
-/// Files and what is written to them, in order.
+/// Cgroup files and the values to write to them, in order.
 type Settings = Vec<(Cow<'static, str>, String)>;
 
-/// What the one hierarchy is told.
+/// Returns the settings for cgroup v2.
 fn unified(resources: &Resources) -> Settings {
     let or_max = |bound: Option<i64>| bound.map_or_else(|| "max".to_owned(), |bound| bound.to_string());
     let mut all = vec![
@@ -208,7 +212,7 @@ fn unified(resources: &Resources) -> Settings {
     all
 }
 
-/// What a hierarchy of its own is told.
+/// Returns the settings for one cgroup v1 controller.
 fn of_controller(controller: &str, resources: &Resources) -> Settings {
     let bound = |bound: Option<i64>| bound.unwrap_or(-1).to_string();
     match controller {
@@ -222,17 +226,17 @@ fn of_controller(controller: &str, resources: &Resources) -> Settings {
     }
 }
 
-/// Shares of 2 to 262,144 as weights of 1 to 10,000; the low-level runtime's conversion.
+/// Converts shares (2 to 262,144) to a weight (1 to 10,000), as the OCI runtime does.
 fn weight(shares: u64) -> u64 {
     1 + (shares.clamp(2, 262_144) - 2) * 9_999 / 262_142
 }
 
-/// Makes a group of version 2 and those above it, which pass these controllers on.
+/// Creates a v2 cgroup and its ancestors, enabling `controllers` in each ancestor.
 fn descend(root: &Path, group: &Path, controllers: &[&str]) -> io::Result<PathBuf> {
     let mut above = root.to_owned();
     for part in group.components() {
         for controller in controllers {
-            // Others may have it elsewhere.
+            // The controller may be attached to another hierarchy.
             let _ = fs::write(above.join("cgroup.subtree_control"), format!("+{controller}"));
         }
         above.push(part);
@@ -252,7 +256,7 @@ fn set_all(group: &Path, settings: &Settings) -> io::Result<()> {
     for (name, value) in settings {
         let path = group.join(name.as_ref());
         match fs::write(&path, value) {
-            // A controller that is not there, or a process's group that ended, bounds nothing.
+            // Ignore a missing controller or a cgroup that has disappeared.
             Err(error) if error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(EPERM) => {}
             Err(error) => return Err(io::Error::new(error.kind(), format!("{}: {value}: {error}", path.display()))),
             Ok(()) => {}
@@ -261,8 +265,8 @@ fn set_all(group: &Path, settings: &Settings) -> io::Result<()> {
     Ok(())
 }
 
-/// A process that ends is listed no more, but has its group until the kernel is through with it, which takes long on a busy machine.
-/// Version 1 tells nobody when that is.
+/// Removes a cgroup, retrying while it is busy. An exiting process is no longer listed but holds its cgroup until the
+/// kernel has finished with it, which can be slow on a busy host. Cgroup v1 has no notification for that.
 fn remove_when_left(group: &Path) -> io::Result<()> {
     let begun = Instant::now();
     loop {
@@ -275,7 +279,7 @@ fn remove_when_left(group: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes a group after those below it.
+/// Removes a cgroup after its descendants.
 fn remove_tree(group: &Path, depth: usize) -> io::Result<()> {
     let below = fs::read_dir(group).into_iter().flatten().filter_map(|entry| Some(entry.ok()?.path()));
     for child in below.filter(|path| path.is_dir() && depth > 0) {
@@ -291,7 +295,7 @@ fn remove_tree(group: &Path, depth: usize) -> io::Result<()> {
 fn kill_all(group: &Path) {
     let members = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
     for pid in members.lines().filter_map(|line| line.parse().ok()).filter(|pid| *pid > 1) {
-        // It may have ended meanwhile; if it has not, the group stays and that is told.
+        // The process may have exited already. If the kill fails otherwise, removing the cgroup reports an error.
         let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
     }
 }
@@ -305,29 +309,29 @@ mod tests {
     use super::*;
 
     fn check(files: &[(&str, &str)], expect: bool) {
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         for (name, text) in files {
             let path = root.path().join(name);
-            fs::create_dir_all(path.parent().expect("a folder")).expect("makes it");
+            fs::create_dir_all(path.parent().expect("a directory")).expect("creates the directory");
             fs::write(path, text).expect("writes");
         }
         assert_eq!(Cgroups::at(root.path()).oom_killed(Path::new("/pod/c")), expect, "{files:?}");
     }
 
     #[test]
-    fn a_group_goes_with_those_below_it() {
-        let root = tempfile::tempdir().expect("a folder");
+    fn removes_cgroup_with_descendants() {
+        let root = tempfile::tempdir().expect("a directory");
         for hierarchy in ["memory", "cpu"] {
-            fs::create_dir_all(root.path().join(hierarchy).join("pod/c/inner")).expect("makes it");
+            fs::create_dir_all(root.path().join(hierarchy).join("pod/c/inner")).expect("creates the directory");
         }
         let groups = Cgroups::at(root.path());
         groups.remove(Path::new("/pod")).expect("removed");
-        groups.remove(Path::new("/pod")).expect("removed twice is no matter");
+        groups.remove(Path::new("/pod")).expect("removal is idempotent");
         assert!(!root.path().join("memory/pod").exists() && !root.path().join("cpu/pod").exists());
     }
 
     #[test]
-    fn a_group_goes_once_its_last_process_has_left() {
+    fn removes_cgroup_after_last_process_exits() {
         let (groups, group) = (Cgroups::detect(), PathBuf::from(format!("/mesh-test-{}-left", std::process::id())));
         let places: Vec<PathBuf> = match &groups {
             Cgroups::Unified(root) => vec![root.clone()],
@@ -335,19 +339,19 @@ mod tests {
         };
         let places: Vec<PathBuf> = places.into_iter().map(|place| place.join(relative(&group))).collect();
         groups.bound(&group, &Resources::default()).expect("this test needs a writable cgroup file system");
-        let mut running = std::process::Command::new("sleep").arg("60").spawn().expect("it starts");
+        let mut running = std::process::Command::new("sleep").arg("60").spawn().expect("the process starts");
         for place in &places {
-            fs::write(place.join("cgroup.procs"), running.id().to_string()).expect("it is moved");
+            fs::write(place.join("cgroup.procs"), running.id().to_string()).expect("the process is moved");
         }
         let waits = thread::spawn(move || running.wait());
         groups.remove(&group).expect("removed");
         assert!(places.iter().all(|place| !place.exists()));
-        assert!(!waits.join().expect("no panic").expect("it ended").success());
+        assert!(!waits.join().expect("no panic").expect("the process exited").success());
     }
 
     #[test]
-    fn bounds_are_written_as_each_version_reads_them() {
-        let root = tempfile::tempdir().expect("a folder");
+    fn writes_limits_for_each_cgroup_version() {
+        let root = tempfile::tempdir().expect("a directory");
         let resources = Resources {
             cpu_shares: Some(1024),
             cpu_quota: Some(50_000),
@@ -357,7 +361,7 @@ mod tests {
         };
         let read = |file: &str| fs::read_to_string(root.path().join(file)).unwrap_or_default();
         for controller in CONTROLLERS {
-            fs::create_dir(root.path().join(controller)).expect("makes it");
+            fs::create_dir(root.path().join(controller)).expect("creates the directory");
         }
         Cgroups::at(root.path()).bound(Path::new("/pods/a"), &resources).expect("bound");
         assert_eq!(
@@ -376,12 +380,12 @@ mod tests {
     }
 
     #[test]
-    fn huge_pages_are_bound_where_their_controller_is() {
+    fn huge_page_limits_use_the_hugetlb_hierarchy() {
         let check = |there: &[(&str, &str)], folder: &str, runtime_can: bool| {
-            let root = tempfile::tempdir().expect("a folder");
+            let root = tempfile::tempdir().expect("a directory");
             for (name, text) in there {
                 let path = root.path().join(name);
-                fs::create_dir_all(path.parent().expect("a folder")).expect("makes it");
+                fs::create_dir_all(path.parent().expect("a directory")).expect("creates the directory");
                 fs::write(path, text).expect("writes");
             }
             let groups = Cgroups::at(root.path());
@@ -398,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn kills_for_memory_are_seen_in_both_versions() {
+    fn detects_oom_kills_in_both_versions() {
         check(&[("cgroup.controllers", ""), ("pod/c/memory.events", "oom 3\noom_kill 1\n")], true);
         check(&[("cgroup.controllers", ""), ("pod/c/memory.events", "oom 3\noom_kill 0\n")], false);
         check(&[("memory/pod/c/memory.oom_control", "oom_kill_disable 0\nunder_oom 0\noom_kill 2\n")], true);

@@ -1,8 +1,10 @@
-//! Containers by containerd, through its own gRPC API. Main type: [`Containerd`].
-//! Spec: <https://github.com/containerd/containerd/tree/main/api>; works with 1.6 and newer.
+//! The containerd implementation of the runtime, using containerd's native gRPC API. It requires containerd 1.6 or
+//! newer.
 //!
-//! A sandbox is a record and pinned namespaces; it needs no image and no process. All that must outlive us is a label of
-//! a record, so that listing gives everything back.
+//! A sandbox is a container record plus pinned namespaces, and needs no image or process. All state that must survive a
+//! restart is stored in record labels, so a listing recovers it.
+//!
+//! See <https://github.com/containerd/containerd/tree/main/api>.
 
 mod attach;
 mod container;
@@ -57,43 +59,43 @@ use crate::{
     Version, cgroup::Cgroups, host::Host, keyed::Keyed, labels, pins::Pins,
 };
 
-/// An answer takes no longer, or containerd is not well. Calls that wait for a container have none.
+/// The timeout of a call. Calls that wait for a container have none.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Images pulled at once; the next waits. Each holds some MiB and three connections.
+/// Maximum concurrent pulls. Each uses a few MiB and three connections.
 const PULLS_MAX: usize = 5;
 
-/// The topic and type of our own event; the type is one that containerd knows and we take no notice of.
+/// The topic and type of the marker event. containerd knows the type, and this client otherwise ignores it.
 const SUBSCRIBED: &str = "/mesh/subscribed";
 const SUBSCRIBED_TYPE: &str = "containerd.events.TaskPaused";
 
-/// How often and how long a subscriber asks whether it is one: some 30 s.
+/// The interval and number of tries for confirming a subscription, about 30 s in total.
 const SUBSCRIBE_PERIOD: Duration = Duration::from_millis(10);
 const SUBSCRIBE_TRIES: usize = 3000;
 
-/// The low-level runtime: runc, by containerd's own shim.
+/// The default OCI runtime: runc, through containerd's shim.
 const SHIM: &str = "io.containerd.runc.v2";
 
-/// How containerd is reached and what it is told.
+/// The settings for connecting to containerd.
 #[derive(Clone, Debug)]
 pub struct ContainerdConfig {
-    /// Its socket.
+    /// The containerd socket.
     pub socket: PathBuf,
-    /// Our namespace in it; what others run there is not ours.
+    /// The containerd namespace to use. Containers in other namespaces are ignored.
     pub namespace: String,
-    /// Who keeps root filesystems: `overlayfs`, or `native` where that does not work.
+    /// The snapshotter: `overlayfs`, or `native` where that does not work.
     pub snapshotter: String,
-    /// Folders of `HOST/hosts.toml`, which say where a registry's images are had.
+    /// Directories with `HOST/hosts.toml` files, which configure registry mirrors.
     pub registries: Vec<PathBuf>,
-    /// Its own configuration, which names the programs that RuntimeClasses may ask for.
+    /// containerd's configuration file, which defines the runtime handlers for RuntimeClasses.
     pub config: PathBuf,
-    /// A folder for what a reboot ends, as `/run/mesh/containers`.
+    /// The directory for state that a reboot clears, such as `/run/mesh/containers`.
     pub state: PathBuf,
-    /// The program that calls [`crate::helper_main`] first.
+    /// A binary that calls [`crate::helper_main`] at startup.
     pub helper: PathBuf,
 }
 
-/// A client of one containerd; clones share it.
+/// A containerd client. Clones share the connection.
 #[derive(Clone)]
 pub struct Containerd {
     shared: Arc<Shared>,
@@ -107,10 +109,10 @@ struct Shared {
     pins: Pins,
     installed: Installed,
     images: Mutex<images::Cache>,
-    /// One import at a time: they take the disk.
+    /// Serializes imports, which are disk-intensive.
     import: tokio::sync::Mutex<()>,
     pulls: tokio::sync::Semaphore,
-    /// Content by digest and snapshots by chain: images share layers.
+    /// Locks by content digest and snapshot chain ID, because images share layers.
     storing: Keyed,
 }
 
@@ -121,29 +123,29 @@ impl std::fmt::Debug for Containerd {
 }
 
 impl Containerd {
-    /// Connects and makes our namespace.
+    /// Connects and creates the namespace.
     ///
     /// # Errors
-    /// [`RuntimeError::Unavailable`] when nobody answers.
+    /// Returns [`RuntimeError::Unavailable`] if containerd does not respond.
     pub async fn connect(config: ContainerdConfig) -> Result<Self, RuntimeError> {
         let client = Self::open(config)?;
         client.make_namespace().await?;
         Ok(client)
     }
 
-    /// A client that connects when it is first asked for something, and again when the connection is lost; our namespace
-    /// comes to be with what is put into it. Needs a tokio runtime.
+    /// Creates a client that connects on first use and reconnects when needed. The namespace is created implicitly.
+    /// Requires a Tokio runtime.
     ///
     /// # Errors
-    /// [`RuntimeError::Host`] where this process lacks what containers need.
+    /// Returns [`RuntimeError::Host`] if this process lacks what containers need.
     pub fn open(config: ContainerdConfig) -> Result<Self, RuntimeError> {
-        // Commands' streams and pods' shared memory are below it.
+        // The directory is private because it holds exec streams and pods' shared memory.
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(&config.state)
-            .map_err(RuntimeError::host(format!("make {}", config.state.display())))?;
-        let host = Host::read().map_err(RuntimeError::host("read what this host grants"))?;
+            .map_err(RuntimeError::host(format!("create {}", config.state.display())))?;
+        let host = Host::read().map_err(RuntimeError::host("read the host's capabilities and limits"))?;
         let pins = Pins::new(config.state.join("sandboxes"), config.helper.clone());
         let (images, import) = (Mutex::default(), tokio::sync::Mutex::default());
         let channel = channel(config.socket.clone());
@@ -157,7 +159,7 @@ impl Containerd {
         let namespace = Namespace { name: self.shared.config.namespace.clone(), labels: HashMap::new() };
         let request = self.request(CreateNamespaceRequest { namespace: Some(namespace) });
         match NamespacesClient::new(self.channel()).create(request).await {
-            Err(status) if status.code() != Code::AlreadyExists => Err(self.refused("make a namespace")(status)),
+            Err(status) if status.code() != Code::AlreadyExists => Err(self.refused("create a namespace")(status)),
             _ => Ok(()),
         }
     }
@@ -170,7 +172,7 @@ impl Containerd {
         self.shared.config.snapshotter.clone()
     }
 
-    /// A request in our namespace that is answered soon.
+    /// Builds a request in this client's namespace, with the default timeout.
     fn request<T>(&self, body: T) -> Request<T> {
         let mut request = self.request_that_waits(body);
         request.set_timeout(CALL_TIMEOUT);
@@ -185,7 +187,7 @@ impl Containerd {
         request
     }
 
-    /// For `map_err` on a call.
+    /// Returns a `map_err` function for a call.
     fn refused(&self, call: &'static str) -> impl FnOnce(Status) -> RuntimeError {
         let socket = self.shared.config.socket.clone();
         move |status| match status.code() {
@@ -194,7 +196,8 @@ impl Containerd {
         }
     }
 
-    /// containerd answers a subscription with its first event only: this is one, so that a subscriber knows that it is.
+    /// Publishes a marker event. containerd acknowledges a subscription only with its first event, so this confirms
+    /// that it is active.
     async fn publish_subscribed(&self) -> Result<(), RuntimeError> {
         let event = prost_types::Any { type_url: SUBSCRIBED_TYPE.to_owned(), value: Vec::new() };
         let request = self.request(PublishRequest { topic: SUBSCRIBED.to_owned(), event: Some(event) });
@@ -211,12 +214,12 @@ impl Containerd {
         }
     }
 
-    /// All records of a kind, or those with one more label.
+    /// Lists the records of a kind, optionally filtered by another label.
     async fn records(&self, kind: &str, label: Option<(&str, &str)>) -> Result<Vec<Record>, RuntimeError> {
         let wanted = [(labels::KIND, kind)].into_iter().chain(label);
         let wanted: Vec<_> = wanted.map(|(key, value)| format!("labels.{}=={}", quoted(key), quoted(value))).collect();
         let filters = vec![wanted.join(",")];
-        // One by one: all of them in one message may be more than gRPC lets through.
+        // Stream the list, because one message could exceed gRPC's size limit.
         let request = self.request(ListContainersRequest { filters });
         let mut client = ContainersClient::new(self.channel());
         let mut listed = client.list_stream(request).await.map_err(self.refused("list containers"))?.into_inner();
@@ -227,7 +230,7 @@ impl Containerd {
         Ok(found)
     }
 
-    /// Keeps facts with a record; one that is gone needs none.
+    /// Sets labels on a record. A missing record is not an error.
     async fn label<K: AsRef<str>>(&self, id: &str, facts: Vec<(K, String)>) -> Result<(), RuntimeError> {
         let paths = facts.iter().map(|(key, _)| format!("labels.{}", key.as_ref())).collect();
         let labels = facts.into_iter().map(|(key, value)| (key.as_ref().to_owned(), value)).collect();
@@ -247,9 +250,9 @@ impl ContainerRuntime for Containerd {
         let mut request = Request::new(());
         request.set_timeout(CALL_TIMEOUT);
         let answer =
-            VersionClient::new(self.channel()).version(request).await.map_err(self.refused("tell its version"))?;
+            VersionClient::new(self.channel()).version(request).await.map_err(self.refused("report its version"))?;
         let version = answer.into_inner().version;
-        // Distributions add to it: 1.6.20~ds1.
+        // Strip distribution suffixes, as in 1.6.20~ds1.
         let plain = version.split(['~', ' ']).next().unwrap_or_default().trim_start_matches('v').to_owned();
         Ok(Version { name: "containerd".to_owned(), version: plain })
     }
@@ -284,13 +287,13 @@ impl ContainerRuntime for Containerd {
 
     async fn own_network(&self, users: &Users) -> Result<Held, RuntimeError> {
         let (pins, users) = (self.shared.pins.clone(), users.clone());
-        sandbox::blocking("give a pod users of its own", move || pins.hold(&users)).await
+        sandbox::blocking("create a pod's user namespace", move || pins.hold(&users)).await
     }
 
     async fn handlers(&self) -> Result<BTreeMap<String, bool>, RuntimeError> {
         let shared = self.shared.clone();
         let all = move || Ok(handlers::all(&shared.config.config, &shared.installed));
-        sandbox::blocking("look for what runs containers", all).await
+        sandbox::blocking("list the runtime handlers", all).await
     }
 
     async fn features(&self) -> Result<Features, RuntimeError> {
@@ -340,13 +343,13 @@ impl ContainerRuntime for Containerd {
 
     async fn bound(&self, group: &Path, resources: &Resources) -> Result<(), RuntimeError> {
         let (cgroups, group, resources) = (self.shared.cgroups.clone(), group.to_owned(), resources.clone());
-        sandbox::blocking("bound a control group", move || cgroups.bound(&group, &resources)).await
+        sandbox::blocking("set cgroup limits", move || cgroups.bound(&group, &resources)).await
     }
 
     async fn usage(&self, groups: Vec<PathBuf>) -> Result<BTreeMap<PathBuf, GroupUsage>, RuntimeError> {
         let cgroups = self.shared.cgroups.clone();
         let of = move |group: PathBuf| cgroups.usage(&group).map(|usage| (group, usage));
-        sandbox::blocking("read control groups", move || Ok(groups.into_iter().filter_map(of).collect())).await
+        sandbox::blocking("read cgroup usage", move || Ok(groups.into_iter().filter_map(of).collect())).await
     }
 
     async fn mount_image(
@@ -366,7 +369,7 @@ impl ContainerRuntime for Containerd {
     async fn images_folder(&self) -> Result<Option<PathBuf>, RuntimeError> {
         let filters = vec![format!("type==io.containerd.snapshotter.v1,id=={}", self.snapshotter())];
         let asked = IntrospectionClient::new(self.channel()).plugins(self.request(PluginsRequest { filters })).await;
-        let plugins = asked.map_err(self.refused("tell where images are"))?.into_inner().plugins;
+        let plugins = asked.map_err(self.refused("report the image directory"))?.into_inner().plugins;
         Ok(plugins.into_iter().find_map(|plugin| plugin.exports.get("root").map(PathBuf::from)))
     }
 
@@ -404,12 +407,12 @@ impl ContainerRuntime for Containerd {
             for _ in 0..SUBSCRIBE_TRIES {
                 self.publish_subscribed().await?;
                 if let Ok(answer) = timeout(SUBSCRIBE_PERIOD, &mut subscribing).await {
-                    break 'answered answer.map_err(self.refused("tell news"))?;
+                    break 'answered answer.map_err(self.refused("subscribe to events"))?;
                 }
             }
-            return Err(RuntimeError::Refused { call: "tell news", message: "no answer".to_owned() });
+            return Err(RuntimeError::Refused { call: "subscribe to events", message: "no response".to_owned() });
         };
-        // Its end is the end of the connection; who listens subscribes again.
+        // The stream ends when the connection is lost. The caller then subscribes again.
         let news = subscribed.into_inner().take_while(|envelope| futures::future::ready(envelope.is_ok()));
         let news = news.filter_map(|envelope| {
             let event = envelope.ok().and_then(|envelope| envelope.event);
@@ -419,7 +422,7 @@ impl ContainerRuntime for Containerd {
     }
 }
 
-/// A text in a filter of containerd, which reads it as Go does.
+/// Quotes a string for a containerd filter, which uses Go's syntax.
 fn quoted(text: &str) -> String {
     let escaped = |one: char| match one {
         '"' | '\\' | ..' ' => format!("\\x{:02x}", u32::from(one)),
@@ -428,23 +431,23 @@ fn quoted(text: &str) -> String {
     format!("\"{}\"", text.chars().map(escaped).collect::<String>())
 }
 
-/// What is wrong in the end, without the layers that passed it on: their texts repeat it.
+/// Returns the root cause of an error. The outer errors only repeat its text.
 fn cause(status: &Status) -> String {
     let causes = std::iter::successors(std::error::Error::source(status), |error| error.source());
     causes.last().map_or_else(|| status.message().to_owned(), ToString::to_string)
 }
 
-/// A connection made when it is needed.
+/// Creates a lazily connected channel.
 fn channel(socket: PathBuf) -> Channel {
-    // The address is not looked at: every connection is one to the socket.
+    // The URI is ignored. Every connection goes to the socket.
     Endpoint::from_static("http://containerd").connect_with_connector_lazy(tower::service_fn(move |_| {
         let socket = socket.clone();
         async move { UnixStream::connect(socket).await.map(TokioIo::new) }
     }))
 }
 
-/// A time as containerd tells it.
+/// Converts a containerd timestamp.
 fn time(at: Option<&prost_types::Timestamp>) -> Option<Timestamp> {
-    // The zero time of Go is year 1: never.
+    // Go's zero time (year 1) means unset.
     at.filter(|at| at.seconds > 0).and_then(|at| Timestamp::new(at.seconds, at.nanos).ok())
 }

@@ -1,103 +1,103 @@
-//! Why a runtime did not do what it was asked. Main type: [`RuntimeError`].
+//! Errors of the container runtime.
 
 use std::{error::Error, io, path::PathBuf};
 
 use crate::ArchiveError;
 
-/// Why something was not done. Repeating helps with [`Self::is_transient`] ones only.
+/// A failed runtime operation. Retrying helps only if [`Self::is_transient`] is true.
 #[derive(Debug, thiserror::Error)]
 pub enum RuntimeError {
-    /// The runtime does not answer.
-    #[error("the container runtime at {socket} does not answer; is it running?")]
+    /// The runtime is not responding.
+    #[error("the container runtime at {socket} is not responding; is it running?")]
     Unavailable {
-        /// Where it should.
+        /// The runtime's socket.
         socket: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: Box<dyn Error + Send + Sync>,
     },
-    /// It refused a call.
-    #[error("the container runtime refused to {call}: {message}")]
+    /// The runtime returned an error for a call.
+    #[error("the container runtime failed to {call}: {message}")]
     Refused {
-        /// What was asked.
+        /// The operation.
         call: &'static str,
-        /// What it said.
+        /// The runtime's error message.
         message: String,
     },
-    /// Nothing of this id.
+    /// No object has this ID.
     #[error("there is no {what} {id}")]
     NotFound {
-        /// As `container`.
+        /// The kind of object, such as `container`.
         what: &'static str,
-        /// Its id.
+        /// The ID.
         id: String,
     },
-    /// It is in another state than the request needs.
+    /// The object is in the wrong state for the request.
     #[error("{what} {id} {state}")]
     Conflict {
-        /// As `container`.
+        /// The kind of object, such as `container`.
         what: &'static str,
-        /// Its id.
+        /// The ID.
         id: String,
-        /// As `is not running`.
+        /// The state, such as `is not running`.
         state: &'static str,
     },
-    /// The image is not on this machine.
+    /// The image is not present on this node.
     #[error("image {0} is not present on this node")]
     ImageMissing(String),
-    /// A part of a spec cannot be.
+    /// A field of a spec is invalid.
     #[error("{field} {value:?}: {reason}")]
     Invalid {
-        /// Which part.
+        /// The field.
         field: &'static str,
-        /// What it says.
+        /// The field's value.
         value: String,
-        /// What is wrong with it.
+        /// Why the value is invalid.
         reason: String,
     },
-    /// The program could not be started; the container has ended with code 128.
+    /// The container's process could not start. The container has exited with code 128.
     #[error("the container did not start: {message}")]
     Start {
-        /// What the low-level runtime said.
+        /// The OCI runtime's error message.
         message: String,
     },
-    /// Nothing here runs containers as the pod wants it.
+    /// The node has no runtime handler that can run the pod.
     #[error("failed to get sandbox runtime: {0}")]
     NoHandler(String),
-    /// The kernel or machine of a pod's own could not be started or ended.
-    #[error("the pod's sandbox: {message}")]
+    /// The sandbox's kernel or VM could not be started or stopped.
+    #[error("pod sandbox error: {message}")]
     Sandbox {
-        /// What its shim said.
+        /// The shim's error message.
         message: String,
     },
     /// A command could not be started in a container.
     #[error("the command did not start: {message}")]
     Exec {
-        /// What the low-level runtime said.
+        /// The OCI runtime's error message.
         message: String,
     },
     /// An image archive cannot be used.
     #[error(transparent)]
     Archive(#[from] ArchiveError),
-    /// The host refused.
+    /// An operation on the host failed.
     #[error("cannot {action}")]
     Host {
-        /// What was tried.
+        /// The operation.
         action: String,
-        /// Why not.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
 }
 
 impl RuntimeError {
-    /// Whether the same request may succeed later.
+    /// Returns whether the same request may succeed later.
     #[must_use]
     pub fn is_transient(&self) -> bool {
         matches!(self, Self::Unavailable { .. } | Self::Refused { .. } | Self::Sandbox { .. } | Self::Host { .. })
     }
 
-    /// For `map_err` on what the host does.
+    /// Returns a `map_err` function for a host operation.
     pub(crate) fn host<E: Into<io::Error>>(action: impl Into<String>) -> impl FnOnce(E) -> Self {
         let action = action.into();
         move |source| Self::Host { action, source: source.into() }

@@ -1,21 +1,21 @@
-//! A command that runs in a container: its streams and its end. Main type: [`Exec`].
+//! The streams and exit status of a command that runs in a container.
 
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::RuntimeError;
 
-/// A running command. Dropping `exit` before it is done kills it.
+/// A running command. Dropping `exit` before it completes kills the command.
 pub struct Exec {
-    /// Its standard input, if asked for; shutting it down or dropping it ends the input.
+    /// Standard input, if requested. Shutting it down or dropping it sends EOF.
     pub stdin: Option<Box<dyn AsyncWrite + Send + Unpin>>,
-    /// Its standard output; with a terminal, all output.
+    /// Standard output, or all output with a terminal.
     pub stdout: Box<dyn AsyncRead + Send + Unpin>,
-    /// Its standard error; none with a terminal.
+    /// Standard error. `None` with a terminal.
     pub stderr: Option<Box<dyn AsyncRead + Send + Unpin>>,
-    /// To change the size of its terminal.
+    /// Resizes the terminal.
     pub control: Box<dyn ExecControl>,
-    /// Its exit code, once it has ended.
+    /// Resolves to the exit code.
     pub exit: BoxFuture<'static, Result<i32, RuntimeError>>,
 }
 
@@ -25,17 +25,17 @@ impl std::fmt::Debug for Exec {
     }
 }
 
-/// What can be done to a running command.
+/// Controls a running command.
 #[async_trait::async_trait]
 pub trait ExecControl: Send + Sync {
-    /// Changes the size of its terminal; without one, or after its end, nothing.
+    /// Resizes the terminal. Does nothing if there is no terminal or the command has exited.
     ///
     /// # Errors
-    /// When the runtime does not answer.
+    /// Fails if the runtime does not respond.
     async fn resize(&self, size: TerminalSize) -> Result<(), RuntimeError>;
 }
 
-/// In characters.
+/// A terminal size in characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TerminalSize {
     /// Columns.

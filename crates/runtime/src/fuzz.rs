@@ -1,6 +1,6 @@
-//! What fuzz targets (`tests/fuzz`) reach of what is private. For nothing else.
+//! Exposes private functions to the fuzz targets in `tests/fuzz`. Not for other use.
 
-/// The name of an image, as pods give it; `None` where it is none.
+/// Parses an image reference and returns its full form, or `None` if it is invalid.
 pub fn reference(text: &str) -> Option<String> {
     crate::reference::parse(text).ok().map(|reference| reference.whole())
 }

@@ -1,4 +1,4 @@
-//! The seam between a kubelet and what runs containers. Main type: [`ContainerRuntime`].
+//! The [`ContainerRuntime`] trait, the interface between the kubelet and the container runtime.
 
 use std::{
     collections::BTreeMap,
@@ -16,107 +16,107 @@ use crate::{
     Image, PullError, Resources, RuntimeError, Sandbox, SandboxId, SandboxSpec, Users, Version,
 };
 
-/// News of containers. Its end means: subscribe again, and list.
+/// A stream of container events. When it ends, subscribe again and relist.
 pub type Events = BoxStream<'static, ContainerEvent>;
 
-/// A part of an image as it comes.
+/// The contents of an image blob, as a stream.
 pub type Part = BoxStream<'static, io::Result<Bytes>>;
 
-/// Where the parts of an image can be had, besides its registry.
+/// A source of image blobs other than the image's registry.
 #[async_trait]
 pub trait ImageSource: Send + Sync {
-    /// A part by its digest; who takes it checks that it has it.
+    /// Fetches a blob by digest. The caller verifies the digest.
     ///
     /// # Errors
-    /// Where it is not given.
+    /// Fails if the source does not provide the blob.
     async fn part(&self, digest: &str) -> io::Result<Part>;
 }
 
 /// Runs containers.
 ///
-/// Every request may be repeated: what is there already is not made again, what is gone already is not missed. A caller
-/// that lost its memory finds everything it made by listing.
+/// Every operation is idempotent: creating something that exists, or removing something that does not, succeeds. A
+/// caller that has lost its state can recover everything by listing.
 #[async_trait]
 pub trait ContainerRuntime: Send + Sync + std::fmt::Debug {
-    /// Who this is.
+    /// Returns the runtime's name and version.
     async fn version(&self) -> Result<Version, RuntimeError>;
 
-    /// All images that containers can be made from.
+    /// Lists all usable images.
     async fn images(&self) -> Result<Vec<Image>, RuntimeError>;
 
-    /// The image a reference means, if it is there; `busybox` is short for `docker.io/library/busybox:latest`.
+    /// Returns the image for a reference if it is present. `busybox` is short for `docker.io/library/busybox:latest`.
     async fn image(&self, reference: &str) -> Result<Option<Image>, RuntimeError>;
 
-    /// Takes the images of a tar (`docker save`, or an OCI layout) and returns those; the ones for another platform are
-    /// left out.
+    /// Imports the images in a tar archive (`docker save` or OCI layout) and returns them. Images for other platforms
+    /// are skipped.
     async fn import(&self, archive: &Path) -> Result<Vec<Image>, RuntimeError>;
 
-    /// Fetches an image from its registry; one that is there is asked for anew, and fetched if its name means another now.
-    /// Dropping the future ends it.
+    /// Pulls an image from its registry. For an image that is present, the tag is resolved again and the image is
+    /// fetched only if it has changed. Dropping the future cancels the pull.
     ///
     /// # Errors
-    /// [`PullError`] tells whether asking again, or as somebody else, may help.
+    /// The [`PullError`] shows whether a retry or other credentials can help.
     async fn pull(&self, reference: &str, credentials: Option<&Credentials>) -> Result<Image, PullError>;
 
-    /// A part of an image that is here, by digest: its manifest, its configuration or a layer. `None` where it has no such part.
+    /// Reads the manifest, configuration or a layer of a local image by digest. Returns `None` if the image has no such
+    /// blob.
     async fn part(&self, reference: &str, digest: &str) -> Result<Option<Part>, RuntimeError>;
 
-    /// Takes the image whose manifest has this digest from somewhere else than its registry, and gives it this name.
+    /// Fetches the image with the manifest `digest` from `source` and names it `reference`.
     ///
     /// # Errors
-    /// As [`ContainerRuntime::pull`].
+    /// The same as [`ContainerRuntime::pull`].
     async fn receive(&self, reference: &str, digest: &str, source: &dyn ImageSource) -> Result<Image, PullError>;
 
-    /// Forgets an image; containers made from it stay.
+    /// Removes an image. Containers created from it are unaffected.
     async fn remove_image(&self, reference: &str) -> Result<(), RuntimeError>;
 
-    /// Makes a network namespace that belongs to a pod's own users, who are made as well; it is for whoever makes its network.
+    /// Creates a pod's user namespace and a network namespace that it owns, for the caller to set up.
     async fn own_network(&self, _users: &Users) -> Result<Held, RuntimeError> {
         Ok(Held::nothing())
     }
 
-    /// What RuntimeClasses may call the programs that run containers, and whether pods may have users of their own there. The usual
-    /// one needs no name.
+    /// Returns the runtime handlers, and whether each supports user namespaces. The default handler has the empty name.
     async fn handlers(&self) -> Result<BTreeMap<String, bool>, RuntimeError> {
         Ok(BTreeMap::from([(String::new(), true)]))
     }
 
-    /// What it can do.
+    /// Returns the supported features.
     async fn features(&self) -> Result<Features, RuntimeError> {
         Ok(Features::default())
     }
 
-    /// Makes a pod's sandbox.
+    /// Creates a pod's sandbox.
     async fn run_sandbox(&self, spec: &SandboxSpec) -> Result<SandboxId, RuntimeError>;
 
-    /// Kills what runs in a sandbox and takes its namespaces away; it stays listed.
+    /// Kills everything in a sandbox and releases its namespaces. The sandbox stays listed.
     async fn stop_sandbox(&self, id: &SandboxId) -> Result<(), RuntimeError>;
 
-    /// Stops a sandbox and forgets it and its containers.
+    /// Stops a sandbox and removes it with its containers.
     async fn remove_sandbox(&self, id: &SandboxId) -> Result<(), RuntimeError>;
 
-    /// All sandboxes.
+    /// Lists all sandboxes.
     async fn sandboxes(&self) -> Result<Vec<Sandbox>, RuntimeError>;
 
-    /// Those of one pod. Others are neither sent nor, as a rule, asked about.
+    /// Lists one pod's sandboxes, usually without querying any others.
     async fn sandboxes_of_pod(&self, uid: &str) -> Result<Vec<Sandbox>, RuntimeError>;
 
-    /// Makes a container, with its root filesystem, in a sandbox.
+    /// Creates a container and its root filesystem in a sandbox.
     async fn create(&self, spec: &ContainerSpec) -> Result<ContainerId, RuntimeError>;
 
-    /// Starts a container; one that runs or ran is left as it is.
+    /// Starts a container. One that is running or has run is left alone.
     ///
     /// # Errors
-    /// [`RuntimeError::Start`] where its program cannot be started; it has then exited with code 128.
+    /// Returns [`RuntimeError::Start`] if the process cannot start. The container has then exited with code 128.
     async fn start(&self, id: &ContainerId) -> Result<(), RuntimeError>;
 
-    /// Asks a container to end, kills it after `grace`, and returns when it has ended.
+    /// Sends a container its stop signal, kills it after `grace`, and waits for it to exit.
     async fn stop(&self, id: &ContainerId, grace: Duration) -> Result<(), RuntimeError>;
 
-    /// Gives a container that runs other bounds, and labels of its caller's other values. One that has ended needs none.
+    /// Updates a running container's resources and the given caller labels. An exited container is not an error.
     ///
     /// # Errors
-    /// Where it uses more memory than it may have then, among others.
+    /// Fails, among other reasons, if the container uses more memory than the new limit.
     async fn update(
         &self,
         id: &ContainerId,
@@ -124,23 +124,23 @@ pub trait ContainerRuntime: Send + Sync + std::fmt::Debug {
         labels: &BTreeMap<String, String>,
     ) -> Result<(), RuntimeError>;
 
-    /// Bounds all that runs in a control group and below it; the group is made where it is not there.
+    /// Sets the limits of a cgroup, creating it if necessary.
     async fn bound(&self, _group: &Path, _resources: &Resources) -> Result<(), RuntimeError> {
         Ok(())
     }
 
-    /// What these control groups have used, but for those of which that is not known.
+    /// Returns the usage of the given cgroups, omitting those that cannot be read.
     async fn usage(&self, _groups: Vec<PathBuf>) -> Result<BTreeMap<PathBuf, GroupUsage>, RuntimeError> {
         Ok(BTreeMap::new())
     }
 
-    /// The folder that images are in; `None` where there is none.
+    /// Returns the directory that holds images, if there is one.
     async fn images_folder(&self) -> Result<Option<PathBuf>, RuntimeError> {
         Ok(None)
     }
 
-    /// Makes what is in an image seen in a folder of the host, which is made; nobody can write to it. The key is the caller's own.
-    /// Its files have the owners that users of the pod's own are to see.
+    /// Mounts an image's contents read-only at a host directory, which is created. The caller chooses the key. With a
+    /// user namespace, file ownership is mapped to it.
     async fn mount_image(
         &self,
         _reference: &str,
@@ -151,34 +151,34 @@ pub trait ContainerRuntime: Send + Sync + std::fmt::Debug {
         Ok(())
     }
 
-    /// What was mounted under this key is not needed any more; unmounting the folder is the caller's.
+    /// Releases the image mounted under `key`. The caller unmounts the directory.
     async fn release_image(&self, _key: &str) -> Result<(), RuntimeError> {
         Ok(())
     }
 
-    /// Kills and forgets a container; its log stays.
+    /// Kills and removes a container. Its log is kept.
     async fn remove(&self, id: &ContainerId) -> Result<(), RuntimeError>;
 
-    /// All containers.
+    /// Lists all containers.
     async fn containers(&self) -> Result<Vec<Container>, RuntimeError>;
 
-    /// Those of one pod. Others are neither sent nor, as a rule, asked about.
+    /// Lists one pod's containers, usually without querying any others.
     async fn containers_of_pod(&self, uid: &str) -> Result<Vec<Container>, RuntimeError>;
 
-    /// The folder of the host that holds what a container wrote to its root filesystem; `None` where there is none, or no such
-    /// container. Containers change it at any time.
+    /// Returns the host directory of a container's writable layer, or `None` if there is none. The container can modify
+    /// it at any time.
     async fn written(&self, _id: &ContainerId) -> Result<Option<PathBuf>, RuntimeError> {
         Ok(None)
     }
 
-    /// Runs a command in a container that runs.
+    /// Executes a command in a running container.
     async fn exec(&self, id: &ContainerId, spec: &ExecSpec) -> Result<Exec, RuntimeError>;
 
-    /// The streams of a container that runs, from now on: its output, and with `stdin` its input, if it has one. They end with
-    /// the container, or with the caller's input where that is not the end of the container's (`stdin_once`, no terminal).
-    /// Either is told as code 0; dropping the streams leaves the container alone.
+    /// Attaches to a running container's output, and with `stdin` to its input. The streams end when the container
+    /// exits, or when the caller closes its input unless that closes the container's stdin (`stdin_once` without a
+    /// terminal). Both cases report exit code 0. Dropping the streams does not affect the container.
     async fn attach(&self, id: &ContainerId, stdin: bool) -> Result<Exec, RuntimeError>;
 
-    /// Tells which containers have changed, from now on.
+    /// Subscribes to container state changes.
     async fn events(&self) -> Result<Events, RuntimeError>;
 }

@@ -1,11 +1,12 @@
-//! What this crate starts as processes of their own, which outlive us: the program that uses it runs them in its own binary.
-//! Main function: [`helper_main`].
+//! Helper processes that outlive Mesh. The binary that uses this crate runs them as subcommands through
+//! [`helper_main`].
 
 use std::{ffi::OsString, path::Path, process::ExitCode};
 
 use crate::{log, pause, users};
 
-/// Runs a helper, if that is what the command line says; to be called before anything else. For containerd and us, not for people.
+/// Runs a helper if the command line names one. Call this first in `main`. The helpers are started by containerd and
+/// Mesh, not by users.
 #[must_use]
 pub fn helper_main() -> Option<ExitCode> {
     let mut words = std::env::args_os();

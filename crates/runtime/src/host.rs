@@ -1,13 +1,13 @@
-//! What this host lets a container have: capabilities, limits, protection from the OOM killer. Main type: [`Host`].
+//! What the host can grant a container: capabilities, rlimits and OOM score adjustments.
 //!
-//! A host without `CAP_SYS_RESOURCE`, as a container mostly is, refuses what an ordinary one grants. Asked for more, we
-//! give what there is. The runtime is taken to be bound as we are.
+//! A host without `CAP_SYS_RESOURCE`, such as most containers, rejects values that an ordinary host allows. Requests
+//! are clamped to what is possible. The runtime is assumed to have the same restrictions as this process.
 
 use std::{collections::HashMap, fs, io};
 
 use crate::Rlimit;
 
-/// Capabilities by number, see `capabilities(7)`.
+/// Capabilities in numeric order. See `capabilities(7)`.
 const CAPABILITIES: &[&str] = &[
     "CHOWN",
     "DAC_OVERRIDE",
@@ -52,7 +52,7 @@ const CAPABILITIES: &[&str] = &[
     "CHECKPOINT_RESTORE",
 ];
 
-/// Limits, as `setrlimit` and as `/proc/self/limits` name them.
+/// Rlimits by their names in `setrlimit` and in `/proc/self/limits`.
 const LIMITS: &[(&str, &str)] = &[
     ("RLIMIT_AS", "Max address space"),
     ("RLIMIT_CORE", "Max core file size"),
@@ -70,21 +70,21 @@ const LIMITS: &[(&str, &str)] = &[
     ("RLIMIT_STACK", "Max stack size"),
 ];
 
-/// What this host grants.
+/// What the host can grant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Host {
-    /// Without `CAP_`.
+    /// The bounding set, without the `CAP_` prefix.
     capabilities: Vec<&'static str>,
-    /// Hard limits that cannot be passed.
+    /// Hard limits that cannot be raised.
     limits: HashMap<&'static str, u64>,
-    /// The lowest OOM score adjustment that can be given.
+    /// The lowest possible OOM score adjustment.
     oom_score_adj_min: i32,
-    /// The kernel filters system calls.
+    /// Whether the kernel supports seccomp.
     seccomp: bool,
 }
 
 impl Host {
-    /// Looks at our own process.
+    /// Reads the restrictions of the current process.
     pub(crate) fn read() -> io::Result<Self> {
         let read = |name: &str| fs::read_to_string(format!("/proc/self/{name}"));
         Ok(Self::parse(&read("status")?, &read("limits")?, &read("oom_score_adj")?))
@@ -106,34 +106,34 @@ impl Host {
         Self { capabilities, limits, oom_score_adj_min, seccomp }
     }
 
-    /// Whether system calls can be filtered.
+    /// Returns whether seccomp is available.
     pub(crate) fn has_seccomp(&self) -> bool {
         self.seccomp
     }
 
-    /// All capabilities that can be given, without `CAP_`.
+    /// Returns all capabilities that can be granted, without the `CAP_` prefix.
     pub(crate) fn capabilities(&self) -> &[&'static str] {
         &self.capabilities
     }
 
-    /// The adjustment, or the nearest one that can be given.
+    /// Clamps an OOM score adjustment to the possible range.
     pub(crate) fn clamp_oom_score_adj(&self, wanted: i32) -> i32 {
         wanted.clamp(self.oom_score_adj_min, 1000)
     }
 
-    /// The limit, or the nearest one that can be given.
+    /// Clamps an rlimit to the host's hard limit.
     pub(crate) fn clamp(&self, wanted: &Rlimit) -> Rlimit {
         let max = self.limits.get(wanted.name.as_str()).copied().unwrap_or(u64::MAX);
         let hard = wanted.hard.min(max);
         Rlimit { name: wanted.name.clone(), soft: wanted.soft.min(hard), hard }
     }
 
-    /// Whether this is a limit at all.
+    /// Returns whether `name` is a known rlimit.
     pub(crate) fn is_limit(name: &str) -> bool {
         LIMITS.iter().any(|(known, _)| *known == name) || name == "RLIMIT_RSS" || name == "RLIMIT_RTTIME"
     }
 
-    /// Whether this is a capability at all; without `CAP_`.
+    /// Returns whether `name` is a known capability, without the `CAP_` prefix.
     pub(crate) fn is_capability(name: &str) -> bool {
         CAPABILITIES.contains(&name)
     }
@@ -152,14 +152,14 @@ mod tests {
     }
 
     #[test]
-    fn a_bound_host_gives_what_it_has() {
+    fn restricted_host_clamps_requests() {
         check("000001fffeffffff", (65536, 65536), -997, (20000, 20000, 200));
         check("000001fffeffffff", (100, 200), 900, (100, 200, 900));
         check("000001ffffffffff", (65536, 65536), -997, (65536, 65536, -997));
     }
 
     #[test]
-    fn capabilities_are_named() {
+    fn parses_capability_names() {
         let host = Host::parse("CapBnd:\t0000000000000401\n", "", "");
         assert_eq!(host.capabilities(), ["CHOWN", "NET_BIND_SERVICE"]);
         assert_eq!(CAPABILITIES.len(), 41);

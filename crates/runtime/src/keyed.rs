@@ -1,4 +1,4 @@
-//! One at a time, for each key. Main type: [`Keyed`].
+//! An async mutex per key.
 
 use std::{
     collections::HashMap,
@@ -8,14 +8,14 @@ use std::{
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
-/// Locks by key; those that nobody holds or waits for are forgotten.
+/// Locks by key. A lock with no holder or waiter is removed.
 #[derive(Debug, Default)]
 pub(crate) struct Keyed {
     locks: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
 }
 
 impl Keyed {
-    /// Waits until nobody else holds this key.
+    /// Acquires the lock for `key`.
     pub(crate) async fn lock(&self, key: &str) -> OwnedMutexGuard<()> {
         let lock = {
             let mut locks = self.locks.lock();
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_key_is_held_by_one_and_then_forgotten() {
+    async fn key_is_exclusive_and_removed_when_unused() {
         let keyed = Keyed::default();
         let held = keyed.lock("a").await;
         let _other = keyed.lock("b").await;

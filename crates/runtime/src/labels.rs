@@ -1,4 +1,4 @@
-//! What is kept with a sandbox or container in containerd, as labels. Main type: [`Identity`].
+//! The containerd labels that store the state of sandboxes and containers.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -6,7 +6,7 @@ use jiff::Timestamp;
 
 use crate::{Exit, PodRef, SandboxId};
 
-/// Label of what it is: [`SANDBOX`] or [`CONTAINER`].
+/// The kind of record: [`SANDBOX`] or [`CONTAINER`].
 pub(crate) const KIND: &str = "mesh.kind";
 pub(crate) const SANDBOX: &str = "sandbox";
 pub(crate) const CONTAINER: &str = "container";
@@ -15,33 +15,33 @@ pub(crate) const CONTAINER: &str = "container";
 pub(crate) const STARTED_AT: &str = "mesh.started-at";
 /// The namespaces of a sandbox, as JSON.
 pub(crate) const NAMESPACES: &str = "mesh.namespaces";
-/// Of a container: the users of its pod's own, as JSON.
+/// A container's user namespace, as JSON.
 pub(crate) const USERS: &str = "mesh.users";
 /// The signal that stops a container.
 pub(crate) const STOP_SIGNAL: &str = "mesh.stop-signal";
-/// Of a sandbox: which program runs its containers.
+/// A sandbox's runtime handler.
 pub(crate) const HANDLER: &str = "mesh.handler";
-/// Of a sandbox: its privileged containers do not have the host's devices.
+/// Set on a sandbox whose privileged containers are denied the host's devices.
 pub(crate) const HIDES_DEVICES: &str = "mesh.hides-devices";
 
-/// Its cgroup; of a sandbox, the one that holds its containers'.
+/// The cgroup. For a sandbox, the parent of its containers' cgroups.
 pub(crate) const CGROUP: &str = "mesh.cgroup";
-/// The file its output goes to.
+/// The log file.
 pub(crate) const LOG_PATH: &str = "mesh.log-path";
-/// The bytes at which that is put aside, and how many such files are kept, as `<bytes>/<files>`.
+/// The log rotation limits, as `<bytes>/<files>`.
 pub(crate) const LOG_LIMITS: &str = "mesh.log-limits";
-/// It has a terminal.
+/// Set if the container has a terminal.
 pub(crate) const TTY: &str = "mesh.tty";
-/// It has an input that people may write to: [`STDIN_KEPT`], or [`STDIN_ONCE`] if it ends with the first of them.
+/// Set if clients can write to stdin: [`STDIN_OPEN`], or [`STDIN_ONCE`] if it closes after the first client.
 pub(crate) const STDIN: &str = "mesh.stdin";
 pub(crate) const STDIN_KEPT: &str = "kept";
 pub(crate) const STDIN_ONCE: &str = "once";
-/// The snapshot of its image.
+/// The chain ID of the image's snapshot.
 pub(crate) const IMAGE_CHAIN: &str = "mesh.image-chain";
-/// Its image's manifest.
+/// The image's manifest digest.
 pub(crate) const IMAGE_DIGEST: &str = "mesh.image-digest";
 
-/// Of an image: the digest that its tag had at its registry.
+/// On an image: the digest that its tag had in the registry.
 pub(crate) const TAG_DIGEST: &str = "mesh.tag-digest";
 
 const FINISHED_AT: &str = "mesh.finished-at";
@@ -55,18 +55,18 @@ const POD: &str = "io.kubernetes.pod.name";
 const NAME: &str = "io.kubernetes.container.name";
 const ATTEMPT: &str = "mesh.attempt";
 pub(crate) const SANDBOX_ID: &str = "mesh.sandbox";
-/// Before the caller's own.
+/// The prefix of the caller's labels.
 const CALLER: &str = "user/";
 
-/// The longest message kept, in bytes: a label has 4,096 at most.
+/// Maximum stored message length in bytes. A label can hold 4,096.
 const MESSAGE_BYTES_MAX: usize = 2048;
 
-/// Whose something is.
+/// The pod and attempt that a record belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) pod: PodRef,
     pub(crate) attempt: u32,
-    /// Of a container.
+    /// For a container, its sandbox and name.
     pub(crate) container: Option<(SandboxId, String)>,
     pub(crate) caller: BTreeMap<String, String>,
 }
@@ -89,7 +89,7 @@ impl Identity {
         labels
     }
 
-    /// `None` for what is not ours.
+    /// Returns `None` for a record that Mesh did not create.
     pub(crate) fn from_labels(labels: &HashMap<String, String>) -> Option<Self> {
         let text = |key: &str| labels.get(key).cloned();
         let container = match labels.get(KIND)?.as_str() {
@@ -108,12 +108,12 @@ impl Identity {
     }
 }
 
-/// The label that has one of the caller's.
+/// Returns the stored key of a caller's label.
 pub(crate) fn of_caller(key: &str) -> String {
     format!("{CALLER}{key}")
 }
 
-/// How an exit is kept.
+/// Encodes an exit as labels.
 pub(crate) fn exit_to_labels(exit: &Exit) -> Vec<(&'static str, String)> {
     let mut labels = vec![(FINISHED_AT, exit.finished_at.to_string()), (OOM_KILLED, exit.oom_killed.to_string())];
     labels.extend(exit.code.map(|code| (EXIT_CODE, code.to_string())));
@@ -121,7 +121,7 @@ pub(crate) fn exit_to_labels(exit: &Exit) -> Vec<(&'static str, String)> {
     labels
 }
 
-/// An exit that was kept.
+/// Decodes an exit from labels.
 pub(crate) fn exit_from_labels(labels: &HashMap<String, String>) -> Option<Exit> {
     let finished_at = time(labels, FINISHED_AT)?;
     Some(Exit {
@@ -133,7 +133,7 @@ pub(crate) fn exit_from_labels(labels: &HashMap<String, String>) -> Option<Exit>
     })
 }
 
-/// A time that was kept.
+/// Decodes a timestamp label.
 pub(crate) fn time(labels: &HashMap<String, String>, key: &str) -> Option<Timestamp> {
     labels.get(key)?.parse().ok()
 }
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn identities_come_back() {
+    fn identity_round_trips() {
         for identity in [identity(None), identity(Some((SandboxId::of("u", 3), "web".into())))] {
             assert_eq!(Identity::from_labels(&identity.to_labels()), Some(identity));
         }
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn exits_come_back() {
+    fn exit_round_trips() {
         let at = Timestamp::UNIX_EPOCH;
         for (code, message) in [(Some(137), None), (None, Some("no such file".to_owned()))] {
             let exit = Exit { code, oom_killed: true, started_at: at, finished_at: at, message };

@@ -1,8 +1,8 @@
-//! Small files of an image, found in its layers as overlayfs would show them, without mounting anything. Main function: [`read`].
-//! Spec: <https://docs.kernel.org/filesystems/overlayfs.html>.
+//! Reads small files from an image's layers as overlayfs would present them, without mounting anything.
 //!
-//! An image is a stranger's: its links lead to places within it, as if its root were `/`, and of a file no more is read than it
-//! may have.
+//! Images are untrusted input. Symlinks are resolved as if the image's root were `/`, and reads are limited in size.
+//!
+//! See <https://docs.kernel.org/filesystems/overlayfs.html>.
 
 use std::{
     ffi::OsString,
@@ -20,14 +20,14 @@ use nix::{
     sys::stat::Mode,
 };
 
-/// Links on the way to a file; the kernel's own bound.
+/// Maximum symlinks followed, as in the kernel.
 const LINKS_MAX: usize = 40;
 
-/// Says that a folder hides those of its name in the layers below.
+/// The attribute that marks a directory as hiding those in lower layers.
 const OPAQUE: &str = "trusted.overlay.opaque";
 
-/// The text of a regular file of an image whose layers these folders are, the topmost first: its whole lines within so many
-/// bytes. `None` where there is no such file.
+/// Reads a regular file from `layers`, which are ordered from top to bottom. Returns only the complete lines within
+/// `bytes_max`, or `None` if there is no such file.
 pub(crate) fn read(layers: &[PathBuf], path: &str, bytes_max: u64) -> Option<String> {
     let layers: Vec<File> = layers.iter().filter_map(|layer| File::open(layer).ok()).collect();
     let mut text = Vec::new();
@@ -38,9 +38,9 @@ pub(crate) fn read(layers: &[PathBuf], path: &str, bytes_max: u64) -> Option<Str
     Some(String::from_utf8_lossy(&text).into_owned())
 }
 
-/// Opens a regular file, by its path in the image.
+/// Opens a regular file by its path in the image.
 fn find(layers: &[File], path: &Path) -> Option<File> {
-    // What is still to be walked, the next part last.
+    // A stack of the remaining path components.
     let mut waiting = parts(path);
     let mut at = PathBuf::new();
     let mut links = 0;
@@ -71,7 +71,7 @@ fn find(layers: &[File], path: &Path) -> Option<File> {
     None
 }
 
-/// Names of a path, the first last; one above the root is the root.
+/// Returns a path's components in reverse order, including `..`.
 fn parts(path: &Path) -> Vec<OsString> {
     let parts = path.components().rev();
     parts
@@ -80,7 +80,7 @@ fn parts(path: &Path) -> Vec<OsString> {
         .collect()
 }
 
-/// The topmost layer that shows something at a path without links, and what it is.
+/// Returns the topmost layer that provides a symlink-free path, and the entry's metadata.
 fn shown<'a>(layers: &'a [File], path: &Path) -> Option<(&'a File, fs::Metadata)> {
     let mut merged: Vec<&File> = layers.iter().collect();
     let mut so_far = PathBuf::new();
@@ -114,7 +114,7 @@ fn is_opaque(folder: &File) -> bool {
     rustix::fs::getxattr(path, OPAQUE, &mut value).is_ok_and(|length| value[..length] == *b"y")
 }
 
-/// Opens what is at a path within a layer, through no link; a link itself too.
+/// Opens a path in a layer without following symlinks. The last component may be a symlink.
 fn open(layer: &File, path: &Path, flags: OFlag) -> Option<File> {
     let how = OpenHow::new().flags(OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC | flags).mode(Mode::empty());
     let how = how.resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS);
@@ -127,14 +127,14 @@ mod tests {
 
     use super::*;
 
-    /// Layers as folders, the topmost first: `path=text`, `path->target`, `path!` for one that is removed, `path/` for a folder
-    /// that hides those below.
+    /// Builds layers from top to bottom. Entries are `path=text`, `path->target`, `path!` for a whiteout, and `path/`
+    /// for an opaque directory.
     fn check(layers: &[&[&str]], path: &str, expect: Option<&str>) {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         fs::write(dir.path().join("passwd"), "of the host").expect("a file");
         let folders: Vec<PathBuf> = (0..layers.len()).map(|at| dir.path().join(at.to_string())).collect();
         for (folder, entries) in folders.iter().zip(layers) {
-            fs::create_dir(folder).expect("a folder");
+            fs::create_dir(folder).expect("a directory");
             entries.iter().for_each(|entry| make(folder, entry));
         }
         assert_eq!(read(&folders, path, 8).as_deref(), expect, "{layers:?}");
@@ -143,7 +143,7 @@ mod tests {
     fn make(folder: &Path, entry: &str) {
         let at = |path: &str| {
             let path = folder.join(path);
-            fs::create_dir_all(path.parent().expect("it is below the layer")).expect("a folder");
+            fs::create_dir_all(path.parent().expect("it is below the layer")).expect("a directory");
             path
         };
         if let Some((path, target)) = entry.split_once("->") {
@@ -152,16 +152,16 @@ mod tests {
             fs::write(at(path), text).expect("a file");
         } else if let Some(path) = entry.strip_suffix('!') {
             let kind = nix::sys::stat::SFlag::S_IFCHR;
-            nix::sys::stat::mknod(&at(path), kind, Mode::empty(), 0).expect("root may make one");
+            nix::sys::stat::mknod(&at(path), kind, Mode::empty(), 0).expect("root can create a whiteout");
         } else {
-            fs::create_dir(at(entry)).expect("a folder");
+            fs::create_dir(at(entry)).expect("a directory");
             let flags = rustix::fs::XattrFlags::empty();
-            rustix::fs::setxattr(at(entry), OPAQUE, b"y", flags).expect("root may say so");
+            rustix::fs::setxattr(at(entry), OPAQUE, b"y", flags).expect("root can set the attribute");
         }
     }
 
     #[test]
-    fn a_file_is_the_topmost_layers() {
+    fn topmost_layer_wins() {
         check(&[&["etc/passwd=new"], &["etc/passwd=old"]], "/etc/passwd", Some("new"));
         check(&[&["etc/group=g"], &["etc/passwd=old"]], "/etc/passwd", Some("old"));
         check(&[&["etc=file"], &["etc/passwd=old"]], "/etc/passwd", None);
@@ -170,14 +170,14 @@ mod tests {
     }
 
     #[test]
-    fn whole_lines_are_read_within_bounds() {
+    fn reads_only_complete_lines_within_limit() {
         check(&[&["a=12345678"]], "a", Some("12345678"));
         check(&[&["a=123\n456\n789\n"]], "a", Some("123\n456\n"));
         check(&[&["a=123456789"]], "a", Some(""));
     }
 
     #[test]
-    fn links_stay_within_the_image() {
+    fn symlinks_stay_inside_image() {
         check(&[&["etc/passwd->../usr/p"], &["usr/p=old"]], "/etc/passwd", Some("old"));
         check(&[&["etc/passwd->/usr/p", "usr/p=new"]], "/etc/passwd", Some("new"));
         check(&[&["etc->/usr/etc"], &["usr/etc/passwd=old"]], "/etc/passwd", Some("old"));
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_layer_removes_is_gone() {
+    fn whiteouts_hide_lower_files() {
         assert!(nix::unistd::geteuid().is_root(), "this test needs root to create whiteout files");
         check(&[&["etc/passwd!"], &["etc/passwd=old"]], "/etc/passwd", None);
         check(&[&["etc!"], &["etc/passwd=old"]], "/etc/passwd", None);

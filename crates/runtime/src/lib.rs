@@ -1,8 +1,8 @@
-//! Containers: what a kubelet asks of a machine, and who does it.
+//! The container runtime interface of the kubelet, and its implementations.
 //!
-//! Main type: [`ContainerRuntime`], with two implementations that pass one suite: [`Containerd`] drives containerd's own
-//! gRPC API, [`MemoryRuntime`] is the twin for tests of those above. [`log`] holds what containers print. Networks are
-//! made elsewhere: a pod's network namespace comes in as a path.
+//! [`ContainerRuntime`] has two implementations that pass the same contract tests: [`Containerd`] uses containerd's
+//! native gRPC API, and [`MemoryRuntime`] is a fake for tests. [`log`] handles container output. Pod networks are set
+//! up elsewhere and passed in as namespace paths.
 
 mod archive;
 mod cgroup;

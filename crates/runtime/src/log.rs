@@ -1,9 +1,10 @@
-//! What containers print: written by a process of its own, kept in files, read by anyone.
+//! Container logs: a separate logger process writes them to files, and any process can read them.
 //!
-//! `logger_main` is what containerd starts beside a container (`binary://`); [`LogReader`] reads what it
-//! wrote, also while it writes. Format: the CRI's log lines, see
+//! containerd starts `logger_main` next to each container (`binary://`). [`LogReader`] reads a log, even while it is
+//! being written. Rotated files are not compressed.
+//!
+//! The files use the CRI log format:
 //! <https://github.com/kubernetes/design-proposals-archive/blob/main/node/kubelet-cri-logging.md>.
-//! Left out: compressing rotated files.
 
 mod assemble;
 mod audience;

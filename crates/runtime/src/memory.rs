@@ -1,5 +1,6 @@
-//! The twin of a container runtime: keeps the same promises, runs nothing. For tests of those above. Main type:
-//! [`MemoryRuntime`]. What a container does is a [`Program`], found by its command; time passes by tokio's clock.
+//! An in-memory fake runtime for tests. It satisfies the same contract but runs nothing.
+//!
+//! A container's behaviour is a [`FakeProgram`], looked up by its command. Time follows Tokio's clock.
 
 mod program;
 mod published;
@@ -28,17 +29,17 @@ use crate::{
     SandboxSpec, Version, oci,
 };
 
-/// News that wait for a reader; one that lags loses the oldest, as it may.
+/// The event buffer size. A lagging subscriber loses the oldest events, which the contract allows.
 const EVENTS_MAX: usize = 1024;
 
-/// Process ids start here, so that none is taken for a real one's.
+/// The first fake PID, chosen to avoid confusion with real processes.
 const FIRST_PID: u32 = 1_000_000;
 
-/// Exit codes of signals: 128 and their number.
+/// Exit codes for signals: 128 plus the signal number.
 const KILLED: i32 = 128 + 9;
 const TERMINATED: i32 = 128 + 15;
 
-/// Containers that are only remembered; clones share them, as several clients of one runtime do.
+/// A fake runtime. Clones share their state, like several clients of one runtime.
 #[derive(Clone, Debug)]
 pub struct MemoryRuntime {
     shared: Arc<Shared>,
@@ -47,7 +48,7 @@ pub struct MemoryRuntime {
 #[derive(Debug)]
 struct Shared {
     state: Mutex<State>,
-    /// Counts changes, for those who wait for one.
+    /// A change counter for waiters.
     changed: watch::Sender<u64>,
     events: broadcast::Sender<ContainerEvent>,
 }
@@ -66,7 +67,7 @@ struct State {
 struct Kept {
     container: Container,
     program: Program,
-    /// Somebody may write to it; it ends with the first who does.
+    /// Whether stdin is open, and whether it closes after the first client.
     stdin: bool,
     stdin_once: bool,
 }
@@ -81,35 +82,35 @@ impl Default for MemoryRuntime {
 }
 
 impl MemoryRuntime {
-    /// What a command does from now on, in containers and by exec.
+    /// Sets the behaviour of a command, both as a container and with exec.
     pub fn teach(&self, command: &[&str], program: Program) {
         let command = command.iter().map(|word| (*word).to_owned()).collect();
         self.shared.state.lock().programs.insert(command, program);
     }
 
-    /// Makes an image be there; its reference in any form.
+    /// Adds a local image. The reference can be in any form.
     ///
     /// # Panics
-    /// When the reference is none.
+    /// Panics if the reference is invalid.
     pub fn add_image(&self, reference: &str, config: ImageConfig) {
         let image = made(reference, config);
         self.shared.state.lock().images.insert(image.reference.clone(), image);
     }
 
-    /// Makes an image be in a registry, for those who have the credentials, if any.
+    /// Adds an image to the fake registry, optionally requiring credentials.
     ///
     /// # Panics
-    /// When the reference is none.
+    /// Panics if the reference is invalid.
     pub fn publish(&self, reference: &str, config: ImageConfig, credentials: Option<Credentials>) {
         self.shared.state.lock().registry.add(made(reference, config), credentials);
     }
 
-    /// Ends a container that runs, as if its program had.
+    /// Makes a running container exit with `code`.
     pub fn exit(&self, id: &ContainerId, code: i32) {
         self.end(id, Some(code), false);
     }
 
-    /// What a reboot leaves: records, and nothing that runs.
+    /// Simulates a reboot: the records remain, but nothing is running.
     pub fn reboot(&self) {
         let running: Vec<ContainerId> = {
             let mut state = self.shared.state.lock();
@@ -140,7 +141,7 @@ impl MemoryRuntime {
 
     fn tell(&self, id: &ContainerId) {
         self.shared.changed.send_modify(|count| *count += 1);
-        // Nobody may be listening.
+        // There may be no subscribers.
         let _ = self.shared.events.send(ContainerEvent { container: id.clone() });
     }
 
@@ -152,7 +153,7 @@ impl MemoryRuntime {
 
     async fn wait(&self, id: &ContainerId) {
         let mut changed = self.shared.changed.subscribe();
-        // We hold the sender: it ends by the condition only.
+        // This cannot fail, because `self` holds the sender.
         let _ = changed.wait_for(|_| !self.runs(id)).await;
     }
 
@@ -164,7 +165,7 @@ impl MemoryRuntime {
 }
 
 fn made(reference: &str, config: ImageConfig) -> Image {
-    let reference = crate::containerd::full(reference).expect("a test knows its images");
+    let reference = crate::containerd::full(reference).expect("the test's image reference is valid");
     let digest = crate::archive::sha256(reference.as_bytes());
     Image { reference, digest, size: 1, config }
 }
@@ -365,7 +366,7 @@ impl ContainerRuntime for MemoryRuntime {
             if !program.ignores_stop {
                 self.end(id, Some(program.exits_when_stopped.unwrap_or(TERMINATED)), false);
             }
-            // It may end by itself meanwhile.
+            // The container may exit during the grace period.
             let _ = timeout(grace, self.wait(id)).await;
         }
         self.end(id, Some(KILLED), false);
@@ -410,7 +411,7 @@ impl ContainerRuntime for MemoryRuntime {
         if !self.runs(id) {
             return Err(RuntimeError::Conflict { what: "container", id: id.to_string(), state: "is not running" });
         }
-        // What it prints was printed before.
+        // Its startup output was printed before the attach.
         let program = Program { prints: String::new(), ..program };
         let echoing = run(program, &ExecSpec { stdin, tty: true, command: Vec::new() });
         let Exec { exit: input_ended, .. } = echoing;
@@ -420,7 +421,7 @@ impl ContainerRuntime for MemoryRuntime {
             tokio::spawn(async move {
                 let _ = input_ended.await;
                 match once {
-                    // Its end is that of the program that reads it.
+                    // The program exits when its input ends.
                     true => runtime.end(&id, Some(0), false),
                     false => drop(leaves.send(())),
                 }

@@ -1,5 +1,6 @@
-//! The low-level runtime's description of a container, made from a pod's. Pure. Main item: [`container`].
-//! Spec: <https://github.com/opencontainers/runtime-spec/blob/v1.0.2/config.md>. Left out: SELinux.
+//! Builds the OCI runtime spec of a container. These functions do no I/O. SELinux is not supported.
+//!
+//! See <https://github.com/opencontainers/runtime-spec/blob/v1.0.2/config.md>.
 
 pub(crate) mod devices;
 pub(crate) mod sandbox;
@@ -17,7 +18,7 @@ use crate::{
     host::Host,
 };
 
-/// What a container may do unless told otherwise; without `CAP_`. The set that containerd and Docker give.
+/// The default capabilities, without `CAP_`. The same as in containerd and Docker.
 const CAPABILITIES: &[&str] = &[
     "CHOWN",
     "DAC_OVERRIDE",
@@ -35,7 +36,7 @@ const CAPABILITIES: &[&str] = &[
     "AUDIT_WRITE",
 ];
 
-/// Seen as empty, unless privileged: they tell about, or reach, the host.
+/// Paths that are masked in unprivileged containers, because they expose the host.
 const MASKED: &[&str] = &[
     "/proc/acpi",
     "/proc/asound",
@@ -50,20 +51,20 @@ const MASKED: &[&str] = &[
     "/sys/devices/virtual/powercap",
 ];
 
-/// Cannot be written, unless privileged.
+/// Paths that are read-only in unprivileged containers.
 const READ_ONLY: &[&str] = &["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
-/// Where programs are looked for, if the image does not say.
+/// The default `PATH` if the image sets none.
 const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Kernel settings that belong to a pod's own namespaces; the others are the host's.
+/// Prefixes of sysctls that belong to a pod's namespaces. All others belong to the host.
 const NETWORK_SYSCTLS: &str = "net.";
 const IPC_SYSCTLS: &[&str] = &["kernel.shm", "kernel.msg", "kernel.sem", "fs.mqueue."];
 
-/// CPU time is bounded per so many microseconds, where nobody says.
+/// The default CFS period, in microseconds.
 const CPU_PERIOD: u64 = 100_000;
 
-/// All that a container's description follows from.
+/// The inputs for a container's OCI spec.
 #[derive(Debug)]
 pub(crate) struct Input<'a> {
     pub(crate) spec: &'a ContainerSpec,
@@ -74,21 +75,21 @@ pub(crate) struct Input<'a> {
     pub(crate) ipc: PathBuf,
     pub(crate) uts: PathBuf,
     pub(crate) shm: PathBuf,
-    /// The process namespace that it is not the first in.
+    /// The PID namespace to join, if any.
     pub(crate) pid: Option<PathBuf>,
     pub(crate) cgroup: &'a Path,
-    /// The host has one hierarchy.
+    /// Whether the host uses cgroup v2.
     pub(crate) cgroup_unified: bool,
-    /// The low-level runtime can bound huge pages.
+    /// Whether the OCI runtime can limit huge pages.
     pub(crate) has_huge_pages: bool,
-    /// That bounds what goes to a swap disk.
+    /// Whether swap can be limited.
     pub(crate) has_swap: bool,
     pub(crate) host: &'a Host,
-    /// Device nodes: the host's, for a privileged container, else those that the caller wants.
+    /// The device nodes: all of the host's for a privileged container, otherwise the requested ones.
     pub(crate) devices: Vec<Value>,
 }
 
-/// Describes a container.
+/// Builds a container's OCI spec.
 pub(crate) fn container(input: &Input<'_>) -> Result<Value, RuntimeError> {
     let (spec, security) = (input.spec, &input.spec.security);
     let mut linux = json!({
@@ -139,7 +140,7 @@ fn with_timeout(mut program: Value, timeout: Option<i64>) -> Value {
     program
 }
 
-/// Describes a command in a container, from the container's description.
+/// Builds the process spec for an exec from the container's spec.
 pub(crate) fn exec(container: &Value, spec: &ExecSpec) -> Result<Value, RuntimeError> {
     if spec.command.is_empty() {
         return Err(RuntimeError::Invalid { field: "command", value: String::new(), reason: "nothing to run".into() });
@@ -153,7 +154,7 @@ pub(crate) fn exec(container: &Value, spec: &ExecSpec) -> Result<Value, RuntimeE
     Ok(process)
 }
 
-/// Refuses kernel settings that would change the host.
+/// Rejects sysctls that would affect the host.
 pub(crate) fn check_sysctls<'a>(
     names: impl Iterator<Item = &'a String>,
     namespaces: &Namespaces,
@@ -161,13 +162,13 @@ pub(crate) fn check_sysctls<'a>(
     for name in names {
         let network = name.starts_with(NETWORK_SYSCTLS) && namespaces.network.is_some();
         let ipc = IPC_SYSCTLS.iter().any(|prefix| name.starts_with(prefix)) && !namespaces.host_ipc;
-        // A slash is a dot within a part: two separators together would lead up.
+        // A slash maps to a dot in the path, so two adjacent separators could form `..`.
         let plain = name.split(['.', '/']).all(|part| !part.is_empty());
         if !plain || !(network || ipc) {
             return Err(RuntimeError::Invalid {
                 field: "sysctl",
                 value: name.clone(),
-                reason: "is not of the pod's own namespaces; set it on the host".into(),
+                reason: "does not belong to the pod's namespaces; set it on the host".into(),
             });
         }
     }
@@ -184,7 +185,7 @@ fn process(input: &Input<'_>, capabilities: &[String]) -> Result<Value, RuntimeE
     }
     let cwd = spec.working_dir.clone().unwrap_or_else(|| image.working_dir.clone().into());
     let cwd = if cwd.as_os_str().is_empty() { PathBuf::from("/") } else { cwd };
-    // A process that is not root has them only through files, as with any other runtime.
+    // As in other runtimes, a non-root process gains capabilities only from file capabilities.
     let effective = if input.user.uid == 0 { capabilities } else { &[] };
     let mut process = json!({
         "args": arguments(spec, image)?,
@@ -216,14 +217,14 @@ fn set_term(process: &mut Value) {
     }
 }
 
-/// What a container runs: the pod's word, then the image's.
+/// Returns the command line. The pod's settings override the image's.
 pub(crate) fn arguments(spec: &ContainerSpec, image: &ImageConfig) -> Result<Vec<String>, RuntimeError> {
     let entrypoint = if spec.command.is_empty() { &image.entrypoint } else { &spec.command };
     let image_command: &[String] = if spec.command.is_empty() { &image.command } else { &[] };
     let arguments = if spec.args.is_empty() { image_command } else { &spec.args };
     let all: Vec<String> = entrypoint.iter().chain(arguments).cloned().collect();
     if all.is_empty() {
-        let reason = "neither it nor the pod says what to run; set command".to_owned();
+        let reason = "neither the image nor the pod specifies a command; set command".to_owned();
         return Err(RuntimeError::Invalid { field: "image", value: spec.image.clone(), reason });
     }
     Ok(all)
@@ -253,7 +254,7 @@ fn capabilities(input: &Input<'_>) -> Result<Vec<String>, RuntimeError> {
                 "ALL" => found.extend(input.host.capabilities().iter().map(|one| (*one).to_owned())),
                 known if Host::is_capability(known) => found.push(known.to_owned()),
                 _ => {
-                    let reason = "is no capability".to_owned();
+                    let reason = "is not a known capability".to_owned();
                     return Err(RuntimeError::Invalid { field: "capability", value: name.clone(), reason });
                 }
             }
@@ -279,7 +280,7 @@ fn capabilities(input: &Input<'_>) -> Result<Vec<String>, RuntimeError> {
 fn rlimits(input: &Input<'_>) -> Result<Vec<Value>, RuntimeError> {
     let limit = |wanted: &crate::Rlimit| {
         if !Host::is_limit(&wanted.name) {
-            let reason = "is no limit".to_owned();
+            let reason = "is not a known rlimit".to_owned();
             return Err(RuntimeError::Invalid { field: "rlimit", value: wanted.name.clone(), reason });
         }
         let limit = input.host.clamp(wanted);
@@ -321,7 +322,7 @@ fn resources(input: &Input<'_>) -> Value {
         all["hugepageLimits"] = huge_pages::limits(pages);
     }
     if input.cgroup_unified {
-        // When one process is killed for memory, the others are no use without it; and none of it goes to a disk.
+        // An OOM kill takes down all processes of the container, and swap is disabled.
         let mut unified = json!({ "memory.oom.group": "1" });
         if input.has_swap {
             unified["memory.swap.max"] = "0".into();
@@ -331,12 +332,13 @@ fn resources(input: &Input<'_>) -> Value {
     all
 }
 
-/// Bounds as the low-level runtime reads them. What is not bound is said so: it may have been.
+/// Converts resources to the OCI format. A missing CPU quota is set explicitly to unlimited, in case it was limited
+/// before.
 pub(crate) fn bounds(wanted: &Resources, unified: bool) -> Value {
     let mut cpu = serde_json::Map::new();
     cpu.extend(wanted.cpu_shares.map(|shares| ("shares".to_owned(), json!(shares))));
     cpu.insert("quota".to_owned(), json!(wanted.cpu_quota.unwrap_or(-1)));
-    // Without a quota the kernel of one hierarchy takes no period.
+    // Cgroup v2 rejects a period without a quota.
     let period = wanted.cpu_period.or((!unified).then_some(CPU_PERIOD));
     cpu.extend(period.map(|period| ("period".to_owned(), json!(period))));
     let mut all = json!({ "cpu": cpu });
@@ -363,7 +365,7 @@ fn mounts(input: &Input<'_>) -> Result<Vec<Value>, RuntimeError> {
         json!({ "destination": "/dev/shm", "type": "bind", "source": shm, "options": ["rbind", "nosuid", "nodev", "noexec"] }),
     ];
     let mut own: Vec<&Mount> = input.spec.mounts.iter().collect();
-    // Parents before what is mounted inside them.
+    // Mount parents before their children.
     own.sort_by_key(|mount| mount.target.components().count());
     for mount in own {
         for (field, path) in [("mount source", &mount.source), ("mount target", &mount.target)] {
@@ -372,7 +374,7 @@ fn mounts(input: &Input<'_>) -> Result<Vec<Value>, RuntimeError> {
                 return Err(RuntimeError::Invalid { field, value, reason });
             }
         }
-        // A caller's mount replaces ours at the same place.
+        // A caller's mount replaces a default mount at the same path.
         all.retain(|known| known["destination"].as_str() != mount.target.to_str());
         let propagation = match mount.propagation {
             Propagation::Private => "rprivate",

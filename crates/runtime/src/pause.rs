@@ -1,10 +1,12 @@
-//! The first process of a process namespace that a pod's containers share: it holds the namespace and buries what is orphaned
-//! in it. Main items: [`start`], [`end`]; [`hold`] and [`first`] are those processes.
+//! The init process of a shared PID namespace. It holds the namespace open and reaps orphaned processes.
 //!
-//! `<program> pause <folder> [<users>]` makes the namespace and its first process, `/pause`, and ends; the namespace is pinned to
-//! `<folder>/pid`. `/pause` runs as nobody, without rights, in an empty file system: those who share the namespace see nothing of the
-//! host through it. As long as it lives it holds a lock on `<folder>/pause`, which has its number: so it is found again after a
-//! restart, and never taken for another process. Spec: pid_namespaces(7), pivot_root(2).
+//! `<program> pause <dir> [<users>]` ([`spawn_init`]) creates the namespace and its init process, `/pause`
+//! ([`run_init`]), and exits. The namespace is pinned at `<dir>/pid`. `/pause` runs unprivileged in an empty
+//! filesystem, so containers in the namespace cannot see the host through it. While it lives, it holds a lock on
+//! `<dir>/pause`, which contains its PID. So it can be found after a restart and is never confused with another
+//! process.
+//!
+//! See pid_namespaces(7) and pivot_root(2).
 
 pub(crate) mod program;
 
@@ -29,26 +31,26 @@ use nix::{
 
 use crate::Users;
 
-/// The first argument of who makes the namespace.
+/// The subcommand that creates the namespace.
 pub(crate) const WORD: &str = "pause";
 
-/// What the first process is called, by itself and in the lists of the containers.
+/// The init process's name, which the containers see too.
 pub(crate) const NAME: &str = "/pause";
 
-/// Within a sandbox's folder: the pinned namespace, and the file that the first process holds.
+/// Files in a sandbox's directory: the pinned namespace, and the init process's lock file.
 pub(crate) const PID: &str = "pid";
 pub(crate) const HELD: &str = "pause";
 
-/// Who it runs as: nobody's user and group, as of Kubernetes' own.
+/// The UID and GID of the init process, as in Kubernetes' pause container.
 const NOBODY: u32 = 65_535;
 
-/// What it says once it has no rights left; anything else is an error, in words.
+/// What the init process prints once it has dropped its privileges. Any other output is an error message.
 const READY: &[u8] = b"\n";
 
-/// Longest error that is passed on, in bytes.
+/// Maximum length of a forwarded error message, in bytes.
 const WORDS_MAX: usize = 512;
 
-/// Makes a namespace for the sandbox of this folder; it belongs to the pod's own users, where it has them. Blocking.
+/// Creates the PID namespace for the sandbox in `dir`, owned by the pod's user namespace if it has one. Blocking.
 pub(crate) fn start(program: &Path, folder: &Path, users: Option<&Users>) -> io::Result<()> {
     let mut command = Command::new(program);
     command.arg(WORD).arg(folder).args(users.map(|users| &users.path)).stdin(Stdio::null()).stdout(Stdio::null());
@@ -56,20 +58,20 @@ pub(crate) fn start(program: &Path, folder: &Path, users: Option<&Users>) -> io:
     if !ended.status.success() {
         return Err(io::Error::other(String::from_utf8_lossy(&ended.stderr).trim().to_owned()));
     }
-    // Not by the helper: as one of the pod's users it may mount nothing here.
+    // Pin it here, because the helper cannot mount on the host from inside the pod's user namespace.
     let namespace = format!("/proc/{}/ns/pid", number(folder)?);
     let pin = folder.join(PID);
     File::create(&pin)?;
     Ok(mount(Some(namespace.as_str()), &pin, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
 }
 
-/// The number of the first process, among the host's.
+/// Returns the init process's PID on the host.
 fn number(folder: &Path) -> io::Result<i32> {
     let number = fs::read_to_string(folder.join(HELD))?;
-    number.parse().map_err(|_| io::Error::other("the first process of the pod has yet to tell its number"))
+    number.parse().map_err(|_| io::Error::other("the pod's init process has not written its PID yet"))
 }
 
-/// Whether the first process lives; `None` where there was to be none.
+/// Returns whether the init process is alive, or `None` if the sandbox has none.
 pub(crate) fn lives(folder: &Path) -> io::Result<Option<bool>> {
     match File::open(folder.join(HELD)) {
         Ok(held) => match held.try_lock() {
@@ -82,7 +84,7 @@ pub(crate) fn lives(folder: &Path) -> io::Result<Option<bool>> {
     }
 }
 
-/// Ends the first process, and with it all in its namespace. Blocking, until it has ended.
+/// Kills the init process, and with it every process in its namespace. Blocks until it has exited.
 pub(crate) fn end(folder: &Path) -> io::Result<()> {
     if lives(folder)? != Some(true) {
         return Ok(());
@@ -91,18 +93,19 @@ pub(crate) fn end(folder: &Path) -> io::Result<()> {
     File::open(folder.join(HELD))?.lock()
 }
 
-/// `<program> pause <folder> [<users>]`.
+/// Implements `<program> pause <dir> [<users>]`.
 pub(crate) fn hold(folder: &Path, users: Option<&Path>) -> io::Result<()> {
     if !folder.is_absolute() {
         return Err(io::Error::other(format!(
-            "{WORD} {folder:?}: give the folder of a sandbox; mesh does that, it is not for people"
+            "{WORD} {folder:?}: expected the absolute path of a sandbox directory; this command is internal \
+             and is started by mesh"
         )));
     }
     let held = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(folder.join(HELD))?;
     held.lock()?;
     if let Some(users) = users {
         setns(File::open(users)?, CloneFlags::CLONE_NEWUSER)?;
-        // As their root: only he keeps his rights when he starts a program.
+        // Become root in the user namespace, because only root keeps its capabilities across exec.
         setgroups(&[])?;
         setresgid(Gid::from_raw(0), Gid::from_raw(0), Gid::from_raw(0))?;
         setresuid(Uid::from_raw(0), Uid::from_raw(0), Uid::from_raw(0))?;
@@ -115,16 +118,16 @@ pub(crate) fn hold(folder: &Path, users: Option<&Path>) -> io::Result<()> {
     let length = first.stdout.take().map_or(Ok(0), |mut out| out.read(&mut said))?;
     if said[..length] != *READY {
         let why = String::from_utf8_lossy(&said[..length]);
-        return Err(io::Error::other(format!("the first process of the pod did not start: {why}")));
+        return Err(io::Error::other(format!("the pod's init process did not start: {why}")));
     }
     Ok(())
 }
 
-/// `/pause`: started with the sandbox's file as standard input.
+/// Implements `/pause`, which starts with the sandbox's lock file as stdin.
 pub(crate) fn first() -> io::Result<()> {
     if std::process::id() != 1 {
         return Err(io::Error::other(format!(
-            "{NAME} is the first process of a pod's; mesh starts it, it is not for people"
+            "{NAME} must be PID 1 of a pod; this command is internal and is started by mesh"
         )));
     }
     let children = SigSet::from(Signal::SIGCHLD);
@@ -139,16 +142,16 @@ pub(crate) fn first() -> io::Result<()> {
     }
 }
 
-/// Tells its number, and gives up the host's files and all rights.
+/// Writes the PID to the lock file, then drops access to the host's files and all privileges.
 fn give_up() -> io::Result<()> {
-    // Of the host's, whose `/proc` this still is.
+    // This is the host PID, because `/proc` is still the host's.
     let number = fs::read_link("/proc/self")?;
     File::from(io::stdin().as_fd().try_clone_to_owned()?).write_all(number.as_os_str().as_encoded_bytes())?;
     unshare(CloneFlags::CLONE_NEWNS)?;
     let (nothing, hidden) = (None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE);
     mount(nothing, "/", nothing, hidden, nothing)?;
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC | MsFlags::MS_RDONLY;
-    // Any folder will do that every user finds.
+    // Any directory that every user can access works as the mount point.
     mount(Some(WORD), "/proc", Some("tmpfs"), flags, Some("size=4k,nr_inodes=1"))?;
     chdir("/proc")?;
     pivot_root(".", ".")?;
@@ -159,6 +162,6 @@ fn give_up() -> io::Result<()> {
     setresgid(group, group, group)?;
     setresuid(user, user, user)?;
     prctl::set_no_new_privs()?;
-    // Nobody may look at its memory or program, or stand in its place.
+    // Prevent other processes from reading its memory or binary, or tracing it.
     Ok(prctl::set_dumpable(false)?)
 }

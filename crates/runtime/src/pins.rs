@@ -1,7 +1,7 @@
-//! A sandbox's namespaces, held by mounts and not by a process: nothing to start, to feed or to kill. Main type: [`Pins`].
+//! A sandbox's namespaces, pinned by bind mounts so that no process is needed.
 //!
-//! `<root>/<sandbox>/` has a file for each namespace, bound to it, and the pod's `/dev/shm`. The network namespace comes
-//! from elsewhere and is pinned there. A process namespace shared by a pod is the exception: it needs a process ([`pause`]).
+//! `<root>/<sandbox>/` contains a mount for each namespace, and the pod's `/dev/shm`. The network namespace is created
+//! and pinned elsewhere. A shared PID namespace is the exception, because it needs a process ([`pause`]).
 
 use std::{
     collections::BTreeMap,
@@ -25,20 +25,20 @@ use crate::{
     users::{self, Held, UserNamespace},
 };
 
-/// The size of a pod's `/dev/shm`, as every Kubernetes runtime has it.
+/// Mount options for a pod's `/dev/shm`, with the size that every Kubernetes runtime uses.
 const SHM_OPTIONS: &str = "size=65536k,mode=1777";
 
-/// Written last; has the boot's id, for hosts whose `/run` survives one.
+/// A marker that is written last. It holds the boot ID, for hosts whose `/run` survives a reboot.
 const MARKER: &str = "made";
 
 const IPC: &str = "ipc";
 const UTS: &str = "uts";
 const SHM: &str = "shm";
 
-/// Of a pod with users of its own: what its containers see as theirs, a folder each.
+/// For a pod with a user namespace: the idmapped mounts, with one directory per container.
 const SHOWN: &str = "shown";
 
-/// All sandboxes' namespaces.
+/// The pinned namespaces of all sandboxes.
 #[derive(Clone, Debug)]
 pub(crate) struct Pins {
     root: PathBuf,
@@ -46,12 +46,13 @@ pub(crate) struct Pins {
 }
 
 impl Pins {
-    /// `root` should be on a file system that a reboot empties; `helper` calls [`crate::helper_main`] first.
+    /// `root` should be on a filesystem that a reboot clears. `helper` is a binary that calls [`crate::helper_main`] at
+    /// startup.
     pub(crate) fn new(root: PathBuf, helper: PathBuf) -> Self {
         Self { root, helper }
     }
 
-    /// The process namespace of all containers, where they share one.
+    /// Returns the path of the shared PID namespace.
     pub(crate) fn pid(&self, id: &SandboxId) -> PathBuf {
         self.folder(id).join(PID)
     }
@@ -68,17 +69,17 @@ impl Pins {
         self.folder(id).join(SHM)
     }
 
-    /// Where volumes and layers are shown to a container's own users until it has started.
+    /// Returns the directory that holds a container's idmapped mounts until it has started.
     pub(crate) fn shown(&self, id: &SandboxId, container: &ContainerId) -> PathBuf {
         self.folder(id).join(SHOWN).join(container.as_str())
     }
 
-    /// Namespaces that belong to a pod's own users. Blocking.
+    /// Creates namespaces that the pod's user namespace owns. Blocking.
     pub(crate) fn hold(&self, users: &Users) -> io::Result<Held> {
         users.hold(&self.helper)
     }
 
-    /// Makes what is missing. Blocking.
+    /// Creates a sandbox's namespaces unless they exist. Blocking.
     pub(crate) fn make(&self, id: &SandboxId, spec: &SandboxSpec) -> io::Result<()> {
         if self.are_there(id) {
             return Ok(());
@@ -91,14 +92,14 @@ impl Pins {
             pause::start(&self.helper, &folder, spec.namespaces.users.as_ref())?;
         }
         let spec = spec.clone();
-        // Namespaces are a thread's own: this one takes the new ones and ends with them.
+        // Namespaces are per thread, so use a temporary thread to enter the new ones.
         let made =
             thread::Builder::new().name("namespaces".into()).spawn(move || in_thread(&folder, &spec, held.as_ref()))?;
-        made.join().map_err(|_| io::Error::other("the thread that makes namespaces panicked"))??;
+        made.join().map_err(|_| io::Error::other("the thread that creates namespaces panicked"))??;
         fs::write(self.folder(id).join(MARKER), boot_id()?)
     }
 
-    /// Whether all is there that was made.
+    /// Returns whether all of a sandbox's namespaces still exist.
     pub(crate) fn are_there(&self, id: &SandboxId) -> bool {
         let folder = self.folder(id);
         let marked = fs::read_to_string(folder.join(MARKER)).ok();
@@ -110,7 +111,7 @@ impl Pins {
         marked.is_some() && marked == boot_id().ok() && [IPC, UTS, SHM, PID].iter().all(is_mounted) && lives()
     }
 
-    /// Takes it away. Blocking.
+    /// Removes a sandbox's namespaces. Blocking.
     pub(crate) fn remove(&self, id: &SandboxId) -> io::Result<()> {
         let folder = self.folder(id);
         pause::end(&folder)?;
@@ -143,7 +144,7 @@ fn gone(removed: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// Moves this thread into a new namespace, or into the one that was made for it.
+/// Moves this thread into a new namespace, or into the one in `held`.
 fn enter(kind: CloneFlags, name: &str, held: Option<&Held>) -> io::Result<()> {
     match held {
         Some(held) => setns(File::open(held.namespace(name))?, kind)?,
@@ -179,7 +180,7 @@ fn pin(folder: &Path, name: &str) -> io::Result<()> {
     Ok(mount(Some(&namespace), &file, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
 }
 
-/// What is set belongs to the namespaces of this thread; [`crate::oci::check_sysctls`] has refused everything else.
+/// Sets sysctls in this thread's namespaces. [`crate::oci::check_sysctls`] has rejected all others.
 fn set_kernel(settings: &BTreeMap<String, String>) -> io::Result<()> {
     for (name, value) in settings {
         let path = Path::new("/proc/sys").join(file_of(name));
@@ -188,7 +189,7 @@ fn set_kernel(settings: &BTreeMap<String, String>) -> io::Result<()> {
     Ok(())
 }
 
-/// The file of a setting: dots are folders, a slash is a dot in a name, as in `net.ipv4.conf.eth0/100.forwarding`.
+/// Returns a sysctl's path. Dots become slashes and slashes become dots, as in `net.ipv4.conf.eth0/100.forwarding`.
 fn file_of(name: &str) -> String {
     let swap = |letter| match letter {
         '.' => '/',

@@ -1,4 +1,4 @@
-//! What a puller says and is told: who asks a registry, and why an image did not come. Main type: [`PullError`].
+//! Registry credentials and pull errors.
 
 mod secrets;
 
@@ -8,14 +8,14 @@ pub use secrets::{PullSecrets, SecretsError};
 
 use crate::RuntimeError;
 
-/// Who asks a registry. What is secret in it is never shown.
+/// Credentials for a registry. `Debug` omits the secrets.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Credentials {
-    /// User's name.
+    /// The user name.
     pub username: String,
-    /// His password, or a token in its place.
+    /// The password or access token.
     pub password: String,
-    /// A refresh token of the registry's authorization server; then the others are not used.
+    /// A refresh token for the registry's authorization server. If set, the other fields are unused.
     pub identity_token: Option<String>,
 }
 
@@ -25,15 +25,15 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// Why an image was not pulled. The texts are those people know from other runtimes, without their `rpc error`.
+/// The reason why a pull failed. The messages match other runtimes, without the `rpc error` prefix.
 #[derive(Debug, thiserror::Error)]
 pub enum PullError {
-    /// The reference is none; asking again is of no use.
+    /// The reference is invalid. Retrying cannot help.
     #[error("failed to pull and unpack image {reference:?}: failed to parse reference: {reason}")]
     InvalidReference {
-        /// As it was given.
+        /// The reference as given.
         reference: String,
-        /// What is wrong with it.
+        /// Why it is invalid.
         reason: String,
     },
     /// The registry has no such image.
@@ -41,59 +41,59 @@ pub enum PullError {
         "failed to pull and unpack image {reference:?}: failed to resolve reference {reference:?}: {reference}: not found"
     )]
     NotFound {
-        /// Its full form.
+        /// The full reference.
         reference: String,
     },
-    /// The registry wants to know who asks, or does not let him have it.
+    /// The registry requires authentication or denied access.
     #[error(
         "failed to pull and unpack image {reference:?}: failed to resolve reference {reference:?}: pull access denied, \
          repository does not exist or may require authorization: {reason}"
     )]
     Unauthorized {
-        /// Its full form.
+        /// The full reference.
         reference: String,
-        /// What the registry said.
+        /// The registry's error message.
         reason: String,
     },
-    /// Nobody answers, or not as a registry does. Asking later may help.
+    /// The registry is unreachable or does not respond as a registry. A retry may help.
     #[error("failed to pull and unpack image {reference:?}: failed to do request: {reason}")]
     Unreachable {
-        /// Its full form.
+        /// The full reference.
         reference: String,
-        /// What happened.
+        /// The underlying error.
         reason: String,
     },
-    /// The registry's answer cannot be used.
+    /// The registry's response is unusable.
     #[error("failed to pull and unpack image {reference:?}: {reason}")]
     Unusable {
-        /// Its full form.
+        /// The full reference.
         reference: String,
-        /// What is wrong with it.
+        /// Why it is unusable.
         reason: String,
     },
-    /// The image is there for other machines only.
+    /// The image exists only for other platforms.
     #[error("failed to pull and unpack image {reference:?}: no match for platform in manifest: not found")]
     Platform {
-        /// Its full form.
+        /// The full reference.
         reference: String,
     },
-    /// The runtime did not take it.
+    /// The runtime could not store the image.
     #[error("failed to pull and unpack image {reference:?}: {source}")]
     Runtime {
-        /// Its full form.
+        /// The full reference.
         reference: String,
-        /// Why.
+        /// The underlying error.
         source: RuntimeError,
     },
 }
 
 impl PullError {
-    /// For `map_err` where it cannot be written down that an image is pulled; then it is not used.
+    /// Returns a `map_err` function for a failure to write the pull record. The image is then not used.
     pub fn unwritten(reference: &str) -> impl Fn(std::io::Error) -> Self + '_ {
-        move |error| Self::Unusable { reference: reference.to_owned(), reason: format!("cannot be noted: {error}") }
+        move |error| Self::Unusable { reference: reference.to_owned(), reason: format!("cannot record the pull: {error}") }
     }
 
-    /// For `map_err` on what a runtime does.
+    /// Returns a `map_err` function for a runtime error.
     pub(crate) fn runtime(reference: &str) -> impl Fn(RuntimeError) -> Self + '_ {
         move |source| Self::Runtime { reference: reference.to_owned(), source }
     }

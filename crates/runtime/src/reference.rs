@@ -1,39 +1,40 @@
-//! Reads references to images: `nginx`, `registry.example:5000/team/app:1.2@sha256:...`. Main function: [`parse`].
-//! Spec: <https://pkg.go.dev/github.com/distribution/reference>.
+//! Parses image references such as `nginx` and `registry.example:5000/team/app:1.2@sha256:...`.
 //!
-//! `oci-spec` reads them too, by an expression that takes 7 MiB of memory for as long as the process runs.
+//! `oci-spec` has a parser too, but its regular expression permanently uses 7 MiB of memory.
+//!
+//! See <https://pkg.go.dev/github.com/distribution/reference>.
 
 use std::net::Ipv6Addr;
 
 use oci_spec::distribution::{ParseError, Reference};
 
-/// Where images without a registry are, its former name, and whose images have no owner there.
+/// The default registry, its legacy name, and its namespace for official images.
 const HUB: &str = "docker.io";
 const HUB_LEGACY: &str = "index.docker.io";
 const HUB_OWNER: &str = "library";
 
-/// Bytes of a repository's name.
+/// Maximum length of a repository name.
 const NAME_BYTES_MAX: usize = 255;
 
-/// Bytes of a tag.
+/// Maximum length of a tag.
 const TAG_BYTES_MAX: usize = 128;
 
-/// Algorithms of digests, and digits of each.
+/// The supported digest algorithms, with their number of hex digits.
 const DIGESTS: &[(&str, usize)] = &[("sha256", 64), ("sha384", 96), ("sha512", 128)];
 
-/// Digits of a digest, whatever its algorithm.
+/// Minimum hex digits of a digest of any algorithm.
 const DIGITS_MIN: usize = 32;
 
-/// Reads a reference, and adds what it leaves out: registry, owner, tag.
+/// Parses a reference and fills in the default registry, namespace and tag.
 ///
 /// # Errors
-/// Where it is none.
+/// Fails if the reference is invalid.
 pub(crate) fn parse(text: &str) -> Result<Reference, ParseError> {
     if text.is_empty() {
         return Err(ParseError::NameEmpty);
     }
     let (rest, digest) = text.split_once('@').map_or((text, None), |(rest, digest)| (rest, Some(digest)));
-    // A colon before a slash is that of a port.
+    // A colon before the last slash belongs to a port.
     let last = rest.rfind('/').map_or(0, |slash| slash + 1);
     let (name, tag) = match rest[last..].split_once(':') {
         Some((name, tag)) => (&rest[..last + name.len()], Some(tag)),
@@ -59,9 +60,9 @@ pub(crate) fn parse(text: &str) -> Result<Reference, ParseError> {
     })
 }
 
-/// Registry and repository of a name.
+/// Splits a name into registry and repository.
 fn place(name: &str) -> (String, String) {
-    // An owner's name has no large letters.
+    // A namespace cannot contain uppercase letters, so a component that does is a host.
     let is_registry = |first: &str| {
         first.contains(['.', ':']) || first == "localhost" || first.contains(|c: char| c.is_ascii_uppercase())
     };
@@ -77,7 +78,7 @@ fn is_name(name: &str) -> bool {
     (is_part(first) || rest.is_some() && is_host(first)) && rest.is_none_or(|rest| rest.split('/').all(is_part))
 }
 
-/// Small letters and digits, and between them a dot, one or two underscores, or dashes.
+/// Validates a path component: lowercase letters and digits, separated by a dot, one or two underscores, or dashes.
 fn is_part(part: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     let mut between = part.split(is_plain).filter(|between| !between.is_empty());
@@ -86,7 +87,7 @@ fn is_part(part: &str) -> bool {
         && between.all(|between| [".", "_", "__"].contains(&between) || between.bytes().all(|byte| byte == b'-'))
 }
 
-/// A name of DNS in letters of any size or an address of IPv6 in brackets, and a port.
+/// Validates a host: a DNS name in any case or a bracketed IPv6 address, with an optional port.
 fn is_host(host: &str) -> bool {
     let colon = host.rfind(']').map_or(host.find(':'), |end| host[end..].find(':').map(|colon| end + colon));
     let (name, port) = colon.map_or((host, None), |colon| (&host[..colon], Some(&host[colon + 1..])));
@@ -104,7 +105,7 @@ fn is_tag(tag: &str) -> bool {
     tag.starts_with(is_word) && tag.len() <= TAG_BYTES_MAX && tag.chars().all(|c| is_word(c) || ".-".contains(c))
 }
 
-/// An algorithm's name and digits, whether it is known or not.
+/// Validates the syntax of a digest, whether or not its algorithm is supported.
 fn is_digest(digest: &str) -> bool {
     let is_word = |word: &str| {
         word.starts_with(|c: char| c.is_ascii_alphabetic()) && word.bytes().all(|byte| byte.is_ascii_alphanumeric())
@@ -123,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_left_out_is_added() {
+    fn fills_in_defaults() {
         let digest = "a".repeat(64);
         let check = |text: &str, expect: &str| assert_eq!(parse(text).expect(text).whole(), expect);
         check("busybox", "docker.io/library/busybox:latest");
@@ -136,7 +137,7 @@ mod tests {
         check(&format!("localhost/c@sha256:{digest}"), &format!("localhost/c@sha256:{digest}"));
     }
 
-    /// Pieces that references are made of, and some that they are not.
+    /// Generates references from valid and invalid fragments.
     fn text() -> impl Strategy<Value = String> {
         let pieces = [
             "a",
@@ -171,8 +172,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(4096))]
         #[test]
-        fn references_are_read_as_by_the_library(text in text()) {
-            // It takes a host's large letters for an owner's.
+        fn parser_matches_oci_spec(text in text()) {
+            // The library treats an uppercase host as a namespace.
             let host = text.split_once('/').map_or("", |(host, _)| host);
             prop_assume!(!host.contains('A') || host.contains(['.', ':']));
             prop_assert_eq!(parse(&text), text.parse::<Reference>());

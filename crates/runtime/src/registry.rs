@@ -1,8 +1,9 @@
-//! A client of image registries: manifests and blobs, to whoever may have them. Main type: [`Registry`].
-//! Spec: <https://github.com/opencontainers/distribution-spec/blob/main/spec.md> and
-//! <https://distribution.github.io/distribution/spec/auth/token/>. Left out: pushing.
+//! A registry client that fetches manifests and blobs. Pushing is not supported.
 //!
-//! Mirrors are asked before the registry itself, as [`hosts`] says; what one does not have, the next may.
+//! Mirrors are tried before the registry itself, as configured in [`hosts`]. If one fails, the next is tried.
+//!
+//! See <https://github.com/opencontainers/distribution-spec/blob/main/spec.md> and
+//! <https://distribution.github.io/distribution/spec/auth/token/>.
 
 mod auth;
 mod hosts;
@@ -25,24 +26,24 @@ pub use self::http::Http;
 use self::{auth::Authority, hosts::Host};
 use crate::{Credentials, PullError, archive::sha256};
 
-/// Bytes of a manifest or a token: the registries' own limit.
+/// Maximum size of a manifest or token, the same limit as in registries.
 const JSON_BYTES_MAX: usize = 4 << 20;
 
-/// Bytes of an error's text that are read.
+/// Maximum bytes read from an error response.
 const ERROR_BYTES_MAX: usize = 16 << 10;
 
-/// A download that stands still for so long has failed: the kubelet's own patience.
+/// A download that stalls this long fails. The same timeout as the kubelet's.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Forms of a manifest that we read, and of an index.
+/// The accepted manifest and index media types.
 const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, \
      application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.oci.image.manifest.v1+json, \
      application/vnd.docker.distribution.manifest.v2+json";
 
-/// Where Docker's own images really are.
+/// Docker Hub's name and its actual host.
 const DOCKER: (&str, &str) = ("docker.io", "registry-1.docker.io");
 
-/// A blob's bytes as they come.
+/// The contents of a blob, as a stream.
 pub(crate) type Blob = BoxStream<'static, std::io::Result<Bytes>>;
 
 /// A manifest or an index.
@@ -52,38 +53,38 @@ pub(crate) struct Fetched {
     pub(crate) media_type: String,
 }
 
-/// Times that a download goes on after it broke off without getting any further.
+/// Maximum consecutive attempts to resume a download without progress.
 const RESUMES_MAX: usize = 5;
 
-/// Pause before a registry is asked again that did not go on with a download.
+/// The delay after a failed attempt to resume a download.
 const RESUME_PAUSE: Duration = Duration::from_secs(1);
 
-/// Those who have the images of one repository, and who asks them.
+/// A client for one repository, across its mirrors and its registry.
 pub(crate) struct Registry {
-    /// Mirrors first.
+    /// The hosts to try, mirrors first.
     places: Vec<Arc<Place>>,
     whole: String,
 }
 
-/// One that is asked.
+/// A client for one registry or mirror host.
 struct Place {
     http: Http,
     authority: Authority,
     host: Host,
-    /// As `https://registry.test/v2/team/app`.
+    /// The repository's URL, such as `https://registry.test/v2/team/app`.
     base: String,
-    /// Tells a mirror whose images are meant.
+    /// The `ns` query that tells a mirror which registry is meant.
     query: String,
     whole: String,
 }
 
-/// What is asked for.
+/// A request to a registry.
 #[derive(Clone, Copy)]
 struct Question<'a> {
     method: &'a Method,
     path: &'a str,
     accept: &'a str,
-    /// Bytes that are known already.
+    /// The byte offset to start from.
     from: u64,
 }
 
@@ -101,7 +102,7 @@ struct Refusal {
 }
 
 impl Registry {
-    /// The registry of an image. Nothing is asked yet.
+    /// Creates a client for an image's repository. It sends no request yet.
     pub(crate) fn of(
         reference: &Reference,
         credentials: Option<&Credentials>,
@@ -126,7 +127,7 @@ impl Registry {
         Ok(Self { places, whole })
     }
 
-    /// The digest of what a name means now: costs a registry nothing.
+    /// Resolves a tag to its current digest with a HEAD request, which does not count toward rate limits.
     pub(crate) async fn digest(&self, name: &str) -> Option<String> {
         let path = format!("manifests/{name}");
         let question = Question { method: &Method::HEAD, path: &path, accept: MANIFESTS, from: 0 };
@@ -134,7 +135,7 @@ impl Registry {
         answer.headers().get("docker-content-digest")?.to_str().ok().map(str::to_owned)
     }
 
-    /// A manifest by tag or digest; one asked for by digest has it.
+    /// Fetches a manifest by tag or digest. A digest is verified.
     pub(crate) async fn manifest(&self, name: &str) -> Result<Fetched, PullError> {
         let path = format!("manifests/{name}");
         let question = Question { method: &Method::GET, path: &path, accept: MANIFESTS, from: 0 };
@@ -145,22 +146,22 @@ impl Registry {
         let bytes = http::read(answer, JSON_BYTES_MAX).await.map_err(|error| self.unreachable(&error))?;
         let digest = sha256(&bytes);
         if by_digest && name != digest {
-            return Err(self.unusable(format!("manifest {name} is {digest}: it was changed on its way")));
+            return Err(self.unusable(format!("manifest {name} has digest {digest}: it was changed in transit")));
         }
         Ok(Fetched { bytes, digest, media_type })
     }
 
-    /// A small blob, which has its digest.
+    /// Fetches a small blob and verifies its digest.
     pub(crate) async fn small(&self, digest: &str) -> Result<Vec<u8>, PullError> {
         let (answer, _) = self.ask(blob(&format!("blobs/{digest}"), 0), |host| host.pulls).await?;
         let bytes = http::read(answer, JSON_BYTES_MAX).await.map_err(|error| self.unreachable(&error))?;
         match sha256(&bytes) {
             found if found == digest => Ok(bytes),
-            found => Err(self.unusable(format!("blob {digest} is {found}: it was changed on its way"))),
+            found => Err(self.unusable(format!("blob {digest} has digest {found}: it was changed in transit"))),
         }
     }
 
-    /// A blob; who stores it checks its digest. A download that breaks off goes on where it was.
+    /// Streams a blob, resuming after interruptions. The caller verifies its digest.
     pub(crate) async fn blob(&self, digest: &str) -> Result<Blob, PullError> {
         let path = format!("blobs/{digest}");
         let (answer, place) = self.ask(blob(&path, 0), |host| host.pulls).await?;
@@ -174,7 +175,8 @@ impl Registry {
         })))
     }
 
-    /// The first answer of those who may be asked; the last one's refusal is that of the registry itself.
+    /// Returns the first successful response from the eligible hosts. If all fail, returns the last error, which is
+    /// normally the registry's own.
     async fn ask(
         &self,
         question: Question<'_>,
@@ -187,7 +189,7 @@ impl Registry {
                 Err(error) => last = Some(error),
             }
         }
-        Err(last.unwrap_or_else(|| self.unusable("no host is configured that would give it".to_owned())))
+        Err(last.unwrap_or_else(|| self.unusable("no configured host has the required capability".to_owned())))
     }
 
     pub(crate) fn unusable(&self, reason: String) -> PullError {
@@ -204,10 +206,10 @@ fn blob(path: &str, from: u64) -> Question<'_> {
 }
 
 impl Place {
-    /// Asks, as somebody if need be.
+    /// Sends a request, authenticating if the host requires it.
     async fn ask(&self, question: Question<'_>) -> Result<Response<Incoming>, PullError> {
         let url = format!("{}/{}{}", self.base, question.path, self.query);
-        let invalid = |_| PullError::Unusable { reference: self.whole.clone(), reason: format!("{url} is no address") };
+        let invalid = |_| PullError::Unusable { reference: self.whole.clone(), reason: format!("{url} is not a valid URL") };
         let uri: Uri = url.parse().map_err(invalid)?;
         let ask = async |authorization| {
             let asked = self.http.ask(question.method, &uri, question.accept, authorization, question.from).await;
@@ -247,14 +249,14 @@ impl Place {
     }
 }
 
-/// A blob that is on its way.
+/// A blob download in progress.
 struct Download {
     place: Arc<Place>,
     path: String,
     body: Option<Incoming>,
-    /// Bytes that came.
+    /// Bytes received.
     at: u64,
-    /// Times that it broke off since some came.
+    /// Failures since data was last received.
     broken: usize,
 }
 
@@ -269,15 +271,15 @@ impl Download {
                     }
                     Ok(Some(Err(error))) => error,
                     Ok(None) => return None,
-                    Err(_) => io::Error::other(format!("nothing came for {STALL_TIMEOUT:?}")),
+                    Err(_) => io::Error::other(format!("no data received for {STALL_TIMEOUT:?}")),
                 },
-                None => io::Error::other("the registry does not go on with it"),
+                None => io::Error::other("the registry does not resume the download"),
             };
             self.broken += 1;
             if self.broken > RESUMES_MAX {
                 return Some(Err(failure));
             }
-            debug!(error = %failure, at = self.at, "a download broke off and goes on");
+            debug!(error = %failure, at = self.at, "resuming an interrupted download");
             self.body = self.resume().await;
             if self.body.is_none() {
                 sleep(RESUME_PAUSE).await;
@@ -285,14 +287,14 @@ impl Download {
         }
     }
 
-    /// What is left of it; nothing where the server starts anew.
+    /// Requests the rest of the blob. Returns `None` if that fails or the server ignores the range.
     async fn resume(&self) -> Option<Incoming> {
         let answer = self.place.ask(blob(&self.path, self.at)).await.ok()?;
         (self.at == 0 || answer.status() == StatusCode::PARTIAL_CONTENT).then(|| answer.into_body())
     }
 }
 
-/// The next bytes of a body; trailers are none.
+/// Returns the next data frame of a body, skipping trailers.
 async fn next(body: &mut Incoming) -> Option<std::io::Result<Bytes>> {
     loop {
         match body.frame().await? {
@@ -305,7 +307,7 @@ async fn next(body: &mut Incoming) -> Option<std::io::Result<Bytes>> {
     }
 }
 
-/// A registry of this machine speaks plain HTTP, as other runtimes take it too.
+/// Returns whether a host is loopback. As in other runtimes, such registries use plain HTTP.
 fn is_loopback(host: &str) -> bool {
     let name = host.rsplit_once(':').map_or(host, |(name, _)| name).trim_matches(['[', ']']);
     name == "localhost" || name.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback())
@@ -316,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_this_machines_registries_are_spoken_to_plainly() {
+    fn only_loopback_registries_use_plain_http() {
         for host in ["localhost", "localhost:5000", "127.0.0.1:5000", "127.1.2.3", "[::1]:5000"] {
             assert!(is_loopback(host), "{host}");
         }

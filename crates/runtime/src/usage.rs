@@ -1,26 +1,28 @@
-//! What a control group has used, as the kernel counts it. Main type: [`GroupUsage`].
-//! Spec: <https://docs.kernel.org/admin-guide/cgroup-v2.html>, `cgroup-v1/memory.html` and `cgroup-v1/cpuacct.html` beside it.
+//! Parses the usage counters of a cgroup.
+//!
+//! See <https://docs.kernel.org/admin-guide/cgroup-v2.html>, and `cgroup-v1/memory.html` and `cgroup-v1/cpuacct.html`
+//! in the same guide.
 
 use crate::GroupUsage;
 
-/// The files of a group, as text; empty where there is none.
+/// The contents of a cgroup's stats files. A missing file is empty.
 #[derive(Debug, Default)]
 pub(crate) struct Files {
     /// `cpu.stat`.
     pub(crate) cpu: String,
-    /// `cpuacct.usage`, of version 1 alone.
+    /// `cpuacct.usage`, only on cgroup v1.
     pub(crate) cpu_nanos: String,
-    /// Bytes in use.
+    /// The memory usage in bytes.
     pub(crate) memory: String,
     /// `memory.stat`.
     pub(crate) memory_stat: String,
 }
 
 impl Files {
-    /// `None` where the kernel does not count its memory.
+    /// Returns `None` if memory accounting is unavailable.
     pub(crate) fn read(&self, unified: bool) -> Option<GroupUsage> {
         let cpu = |name| row(&self.cpu, name);
-        // Version 1 counts groups alone, and with those below them under another name.
+        // On cgroup v1, the counters that include descendants have a `total_` prefix.
         let stat = |name: &str| match unified {
             true => row(&self.memory_stat, name),
             false => row(&self.memory_stat, &format!("total_{name}")),
@@ -43,7 +45,7 @@ impl Files {
     }
 }
 
-/// A row of a file of names and numbers.
+/// Returns a value from a file of `name number` lines, or 0.
 fn row(text: &str, name: &str) -> u64 {
     let rows = text.lines().filter_map(|line| line.split_once(' '));
     rows.filter(|(row, _)| *row == name).find_map(|(_, number)| number.trim().parse().ok()).unwrap_or(0)
@@ -54,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_versions_tell_the_same() {
+    fn v1_and_v2_report_the_same_usage() {
         let expect = GroupUsage {
             cpu_nanos: 5_000_000,
             periods: 9,

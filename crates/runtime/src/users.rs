@@ -1,9 +1,11 @@
-//! A pod's own users: a user namespace, held by a mount, in which 0 is an id of the host that nobody else has; namespaces that
-//! belong to it; and folders of the host seen with its ids. Main types: [`Users`], [`Held`].
+//! User namespaces for pods. A pinned user namespace maps ID 0 to an otherwise unused host ID. This module also creates
+//! the namespaces that it owns, and idmapped mounts of host directories.
 //!
-//! A process with several threads can neither make a user namespace nor enter one, so a helper does: `<program> userns` makes one,
-//! `<program> userns <file>` enters that one and has namespaces of the other kinds made in it. Each says when it is done and stays
-//! until its input ends: meanwhile what it made is taken from `/proc`. Spec: user_namespaces(7), mount_setattr(2).
+//! A multi-threaded process cannot create or enter a user namespace, so a helper does it. `<program> userns` creates
+//! one. `<program> userns <file>` enters that one and creates the other namespaces in it. The helper signals when it is
+//! ready and stays until its stdin closes; meanwhile its namespaces are accessed through `/proc`.
+//!
+//! See user_namespaces(7) and mount_setattr(2).
 
 use std::{
     fs::{self, File},
@@ -27,26 +29,26 @@ use rustix::{
 
 use crate::Users;
 
-/// The first argument of a helper.
+/// The helper's subcommand name.
 pub(crate) const WORD: &str = "userns";
 
-/// What it says once it has done its part.
+/// What the helper prints when it is ready.
 const READY: u8 = b'\n';
 
-/// Namespaces that belong to a pod's users, for as long as this is held or something else holds them.
+/// Keeps the namespaces that a pod's user namespace owns alive until it is dropped or they are pinned.
 #[derive(Debug)]
 pub struct Held(Option<Child>);
 
 /// Operations on the user namespace that [`Users`] describes.
 pub(crate) trait UserNamespace {
-    /// Makes their namespace, if it is not there. Blocking.
+    /// Creates the user namespace unless it exists. Blocking.
     fn make(&self, program: &Path) -> io::Result<()>;
 
-    /// Makes namespaces that belong to them. Blocking.
+    /// Creates namespaces that this user namespace owns. Blocking.
     fn hold(&self, program: &Path) -> io::Result<Held>;
 
-    /// Makes a folder or file of the host seen at `to` as these users are to see it: who is 0 there is their root, in both
-    /// directions. What others mounted below it keeps its owners. Blocking.
+    /// Creates an idmapped mount of `from` at `to`, in which host ID 0 maps to the namespace's root for reads and
+    /// writes. Submounts keep their ownership. Blocking.
     fn show(&self, from: &Path, to: &Path) -> io::Result<()>;
 }
 
@@ -85,13 +87,13 @@ impl UserNamespace for Users {
 fn unmapped(path: &Path, error: &io::Error) -> String {
     let kind = statfs(path).map_or(0, |found| found.filesystem_type().0);
     format!(
-        "{} cannot be shown to users of the pod's own (`hostUsers: false`): its file system (type {kind:#x}) or this kernel has no \
-         idmapped mounts: {error}",
+        "cannot mount {} for a pod with `hostUsers: false`: its filesystem (type {kind:#x}) or this kernel \
+         does not support idmapped mounts: {error}",
         path.display()
     )
 }
 
-/// Takes away what was [shown](Users::show) below a folder, and the folder; none is as good. Blocking.
+/// Removes the idmapped mounts in a directory, and the directory. Succeeds if it does not exist. Blocking.
 pub(crate) fn hide(folder: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -110,7 +112,8 @@ pub(crate) fn hide(folder: &Path) -> io::Result<()> {
     fs::remove_dir(folder)
 }
 
-/// Has a mount go alone, else those below it would be taken from where they came from, too. Tells whether there is one.
+/// Makes a mount private, so that unmounting it does not propagate to the source's submounts. Returns whether `path` is
+/// a mount point.
 fn make_private(path: &Path) -> io::Result<bool> {
     match mount(None::<&str>, path, None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>) {
         Ok(()) => Ok(true),
@@ -120,7 +123,7 @@ fn make_private(path: &Path) -> io::Result<bool> {
 }
 
 impl Held {
-    /// No namespaces: for runtimes that run nothing.
+    /// Returns a holder with no namespaces, for fake runtimes.
     #[must_use]
     pub fn nothing() -> Self {
         Self(None)
@@ -137,10 +140,10 @@ impl Held {
         }
         let why = child.wait_with_output()?.stderr;
         let why = String::from_utf8_lossy(&why).trim().trim_start_matches("error: ").to_owned();
-        Err(io::Error::other(format!("this kernel gives pods no users of their own: {why}")))
+        Err(io::Error::other(format!("this kernel does not support user namespaces for pods: {why}")))
     }
 
-    /// One of them, by its name in `/proc/self/ns`.
+    /// Returns the path of a namespace by its name in `/proc/self/ns`.
     #[must_use]
     pub fn namespace(&self, kind: &str) -> PathBuf {
         self.process().join("ns").join(kind)
@@ -155,13 +158,13 @@ impl Drop for Held {
     fn drop(&mut self) {
         if let Some(child) = &mut self.0 {
             drop(child.stdin.take());
-            // It ends with its input.
+            // The helper exits when its stdin closes.
             let _ = child.wait();
         }
     }
 }
 
-/// `<program> userns [<file>]`.
+/// Implements `<program> userns [<file>]`.
 pub(crate) fn help(users: &Path) -> io::Result<()> {
     if users.as_os_str().is_empty() {
         unshare(CloneFlags::CLONE_NEWUSER)?;

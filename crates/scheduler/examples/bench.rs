@@ -1,5 +1,5 @@
-//! Pods placed a second on 1,000 nodes, each placement assumed, and processor time for each:
-//! `cargo run --release -p scheduler --example bench`. `cargo xtask bench` reads the first line.
+//! Measures scheduling throughput and CPU time per pod on 1,000 nodes, assuming each placement:
+//! `cargo run --release -p scheduler --example bench`. `cargo xtask bench` parses the first line.
 
 use std::{sync::Arc, time::Instant};
 
@@ -9,7 +9,7 @@ use serde_json::json;
 const NODES: usize = 1000;
 const PODS: usize = 30_000;
 
-/// Pods that are alike, and namespaces that they are in.
+/// The number of distinct apps, followed by the number of namespaces.
 const APPS: usize = 1000;
 const NAMESPACES: usize = 20;
 
@@ -46,7 +46,7 @@ fn run(affinity: bool) {
     let pods: Vec<Arc<Pod>> = (0..PODS).map(|at| Arc::new(pod(at, affinity))).collect();
     let (start, cpu) = (Instant::now(), cpu_nanoseconds());
     for pod in pods {
-        let placed = place(&pod, &snapshot).expect("room for all");
+        let placed = place(&pod, &snapshot).expect("the cluster has capacity for all pods");
         snapshot.assume(pod, &placed.node);
     }
     let rate = PODS as f64 / start.elapsed().as_secs_f64();
@@ -56,7 +56,7 @@ fn run(affinity: bool) {
     );
 }
 
-/// Processor time that this thread has taken; 0 where Linux does not tell.
+/// Returns this thread's CPU time, or 0 if Linux does not report it.
 fn cpu_nanoseconds() -> f64 {
     let told = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     told.split(' ').next().and_then(|word| word.parse().ok()).unwrap_or(0.0)

@@ -1,4 +1,4 @@
-//! Sums of resources. Main type: [`Amounts`].
+//! Resource totals.
 //! Spec: <https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/>.
 
 use std::collections::BTreeMap;
@@ -6,23 +6,23 @@ use std::collections::BTreeMap;
 use api::quantity::Quantity;
 use serde_json::{Map, Value};
 
-/// Amounts of resources: thousandths of a CPU, bytes, and whole units of anything else.
+/// Resource amounts: CPU in millicores, memory and storage in bytes, and everything else in whole units.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Amounts {
-    /// Thousandths of a CPU.
+    /// CPU in millicores.
     pub milli_cpu: i64,
-    /// Bytes.
+    /// Memory in bytes.
     pub memory: i64,
-    /// Bytes.
+    /// Ephemeral storage in bytes.
     pub ephemeral_storage: i64,
-    /// Pods; only of nodes.
+    /// The pod capacity. Set only for nodes.
     pub pods: i64,
-    /// Everything else, by name.
+    /// All other resources, by name.
     pub extended: BTreeMap<String, i64>,
 }
 
 impl Amounts {
-    /// Of a map of quantities. What is no quantity counts as nothing: the API lets none in.
+    /// Parses a map of quantities. Invalid ones, which the API rejects anyway, count as zero.
     #[must_use]
     pub fn of(quantities: &Map<String, Value>) -> Self {
         let mut amounts = Self::default();
@@ -44,18 +44,18 @@ impl Amounts {
         }
     }
 
-    /// Adds.
+    /// Adds `other`.
     pub fn add(&mut self, other: &Self) {
         self.combine(other, i64::saturating_add);
     }
 
-    /// Takes away.
+    /// Subtracts `other`.
     pub fn subtract(&mut self, other: &Self) {
         self.combine(other, i64::saturating_sub);
         self.extended.retain(|_, amount| *amount != 0);
     }
 
-    /// Of each resource the larger amount.
+    /// Takes the maximum of each resource.
     pub fn raise_to(&mut self, other: &Self) {
         self.combine(other, i64::max);
     }

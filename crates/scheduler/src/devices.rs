@@ -1,8 +1,10 @@
-//! Devices that pods claim: what drivers offer, who has what, and what is promised to pods that are about to be bound. Main
-//! type: [`Devices`]. Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
+//! Dynamic resource allocation (DRA): the published devices, their allocations, and the allocations assumed for pods
+//! about to be bound.
+//! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
 //!
-//! Kept one change at a time, like the snapshot that holds it. For a pod, `wants` finds its claims, `search` looks for devices on a
-//! node, and `result` is what a claim says of them afterwards. Leaves out: what is off in Kubernetes 1.36, as taints by rules.
+//! The state is updated incrementally, like the snapshot that holds it. `pod_claims` finds a pod's claims, `search`
+//! finds devices on a node, and `result` builds the allocation. Features that are disabled in Kubernetes 1.36, such as
+//! DeviceTaintRule, are not implemented.
 
 use std::collections::HashMap;
 
@@ -28,30 +30,30 @@ pub(crate) use extended::Extended;
 pub use extended::Made;
 pub(crate) use wants::Wants;
 
-/// See the file's head.
+/// The scheduler's cache of ResourceSlices, DeviceClasses, ResourceClaims and allocations.
 #[derive(Clone, Debug, Default)]
 pub struct Devices {
-    /// By namespace and name.
+    /// Keyed by namespace and name.
     claims: HashMap<String, Claim>,
     classes: HashMap<String, Class>,
     pools: Pools,
     taken: Taken,
-    /// What is decided and not seen to be written yet, by claim.
+    /// The assumed allocations whose write has not been observed yet, by claim.
     promises: HashMap<String, Allocation>,
 }
 
-/// What is to be written about a claim before the pod that has it is bound: that the pod does, and its devices.
+/// The reservation and allocation to write to a claim before its pod is bound.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Grant {
-    /// Namespace and name.
+    /// The claim's namespace and name.
     pub claim: String,
-    /// `status.allocation`; `None`: it has devices already.
+    /// The new `status.allocation`, or `None` if the claim is already allocated.
     pub allocation: Option<Value>,
-    /// The claim itself, which is to be made first: it is for resources that drivers provide.
+    /// The claim to create first, if it is generated for extended resources.
     pub made: Option<Made>,
 }
 
-/// A sort of devices.
+/// A DeviceClass.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 struct Class {
@@ -73,27 +75,27 @@ struct ClassSpec {
     extended_resource_name: String,
 }
 
-/// How much of devices is allocated, by [`slice::Device::id`].
+/// The usage of allocated devices, by [`slice::Device::id`].
 #[derive(Clone, Debug, Default)]
 struct Taken(HashMap<String, Use>);
 
-/// What claims have of a device.
+/// How claims use one device.
 #[derive(Clone, Debug, Default)]
 struct Use {
-    /// How many have it to themselves: never more than one, but for what somebody else wrote.
+    /// The number of exclusive allocations. More than one occurs only if another client wrote them.
     whole: usize,
-    /// How many share it.
+    /// The number of shared allocations.
     shares: usize,
     consumed: Consumed,
 }
 
 impl Devices {
-    /// A ResourceSlice came or changed, or is gone.
+    /// Adds, updates or removes a ResourceSlice.
     pub fn set_slice(&mut self, name: &str, slice: Option<&Value>) {
         self.pools.set(name, slice.and_then(Slice::read));
     }
 
-    /// A DeviceClass came or changed, or is gone.
+    /// Adds, updates or removes a DeviceClass.
     pub fn set_class(&mut self, name: &str, class: Option<&Value>) {
         match class.and_then(|class| Class::deserialize(class).ok()) {
             Some(class) => _ = self.classes.insert(name.to_owned(), class),
@@ -101,10 +103,10 @@ impl Devices {
         }
     }
 
-    /// A ResourceClaim came or changed, or is gone; `key` is its namespace and name.
+    /// Adds, updates or removes a ResourceClaim. `key` is its namespace and name.
     pub fn set_claim(&mut self, key: &str, claim: Option<Value>) {
         let claim = claim.and_then(Claim::read);
-        // What was promised to it is written, or never will be.
+        // The assumed allocation is now stored, or never will be.
         if claim.as_ref().is_none_or(|claim| claim.allocation.is_some()) {
             self.forget(key);
         }
@@ -115,13 +117,13 @@ impl Devices {
         self.claims.insert(key.to_owned(), claim);
     }
 
-    /// A claim as it is stored, by namespace and name.
+    /// Returns a stored claim by namespace and name.
     #[must_use]
     pub fn claim(&self, key: &str) -> Option<&Value> {
         self.claims.get(key).map(|claim| claim.object.as_ref())
     }
 
-    /// Keeps others from devices until they are seen to be the claim's, or forgotten.
+    /// Treats the grant's devices as allocated until the claim update is observed or [`Devices::forget`] is called.
     pub fn promise(&mut self, grant: &Grant) {
         let allocation = grant.allocation.as_ref().and_then(|one| Allocation::deserialize(one).ok());
         if let Some(allocation) = allocation {
@@ -131,17 +133,17 @@ impl Devices {
         }
     }
 
-    /// A claim does not get what was promised to it.
+    /// Drops a claim's assumed allocation.
     pub fn forget(&mut self, claim: &str) {
         if let Some(promised) = self.promises.remove(claim) {
             self.taken.count(&promised, false);
         }
     }
 
-    /// Whether a claim is a pod's, and its devices can be used on the pod's node.
+    /// Returns whether the claim is reserved for the pod and its binding conditions are met.
     ///
     /// # Errors
-    /// Where a driver says that they never can.
+    /// Fails if a driver reports a binding failure.
     pub fn is_ready(&self, claim: &str, pod: &str) -> Result<bool, String> {
         let Some(claim) = self.claims.get(claim).filter(|claim| claim.is_reserved_for(pod)) else { return Ok(false) };
         claim.is_bound()
@@ -151,7 +153,7 @@ impl Devices {
 impl Taken {
     fn count(&mut self, allocation: &Allocation, there: bool) {
         let step = |count: usize| if there { count + 1 } else { count.saturating_sub(1) };
-        // Who only watches a device takes nothing of it.
+        // Admin access does not consume the device.
         for one in allocation.devices.results.iter().filter(|one| !one.admin_access) {
             let id = one.id();
             let usage = self.0.entry(id.clone()).or_default();

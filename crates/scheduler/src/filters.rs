@@ -1,4 +1,4 @@
-//! Filters: which nodes will not do for a pod. Main type: [`Filter`].
+//! Filter plugins, which reject the nodes that cannot run a pod.
 //! Spec: <https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>.
 
 use crate::place::{Candidate, Cycle};
@@ -17,22 +17,22 @@ mod volume_binding;
 mod volume_restrictions;
 mod volume_zone;
 
-/// One rule.
+/// A filter plugin.
 pub(crate) struct Filter {
-    /// As the upstream scheduler names it.
+    /// The upstream plugin's name.
     pub(crate) name: &'static str,
-    /// Whether it may refuse any node to this pod: most have nothing to say to most pods, and are not asked then.
+    /// Returns whether the filter applies to this pod. Most filters are skipped for most pods.
     pub(crate) concerns: fn(&Cycle<'_>) -> bool,
-    /// Whether a node will do.
+    /// Returns whether the node passes.
     pub(crate) check: fn(&Cycle<'_>, &Candidate<'_>) -> bool,
-    /// Why it will not; asked only about nodes that failed the check.
+    /// Returns why the node fails. Called only for nodes that failed `check`.
     pub(crate) explain: fn(&Cycle<'_>, &Candidate<'_>) -> Refusal,
 }
 
-/// Why a node will not do.
+/// Why a filter rejected a node.
 pub(crate) struct Refusal {
     pub(crate) reasons: Vec<String>,
-    /// It would stay so if all pods left the node.
+    /// Whether the node would still be rejected without any pods, so that preemption cannot help.
     pub(crate) lasting: bool,
 }
 
@@ -46,7 +46,7 @@ impl Refusal {
     }
 }
 
-/// Every filter. The first that refuses a node is the one that is told, so their order is upstream's.
+/// All filters, in upstream's order, because only the first rejection is reported.
 pub(crate) const FILTERS: &[Filter] = &[
     node_unschedulable::FILTER,
     node_name::FILTER,

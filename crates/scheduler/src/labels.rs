@@ -1,16 +1,16 @@
-//! Labels, ready to be looked up. Main type: [`Labels`].
+//! A compact representation of labels.
 
 use std::collections::BTreeMap;
 
 /// Labels, sorted by key.
 pub type Labels = Vec<(String, String)>;
 
-/// The value of a label. There are few, and most keys differ in length: going through them is quicker than a search by order.
+/// Returns a label's value. A linear scan beats a binary search, because there are few labels and most keys differ in
+/// length.
 pub(crate) fn label<'a>(labels: &'a Labels, key: &str) -> Option<&'a str> {
     labels.iter().find(|(own, _)| own == key).map(|(_, value)| value.as_str())
 }
 
-/// The labels of an object.
 pub(crate) fn sorted(labels: BTreeMap<String, String>) -> Labels {
     labels.into_iter().collect()
 }

@@ -1,13 +1,14 @@
-//! Which node a pod runs on. Main types: [`ClusterSnapshot`], [`Pod`], [`Placement`] and [`Unschedulable`].
+//! The scheduler: selects a node for a pod.
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/kube-scheduler/>.
 //!
-//! Pure: [`place`] is a function of a pod and a snapshot; equal choices are told apart by a hash of the pod's UID. The
-//! snapshot is kept up to date one change at a time and holds the sums that placements need, so that a placement costs a
-//! small constant for each node. Where no node will do, [`preempt`] says which less important pods to end. A new rule is
-//! one file and one row: a filter in `filters/` says whether a node will do (`check`) and, where it will not, why
-//! (`explain`); a score in `scores/` says how well it would do.
+//! [`place`] is a pure function of a [`Pod`] and a [`ClusterSnapshot`]. Ties are broken by a hash of the pod's UID. The
+//! snapshot is updated incrementally and caches the sums that scheduling needs, so the cost per node is a small
+//! constant. If no node fits, [`preempt`] selects lower-priority victims.
 //!
-//! Leaves out: priorities among pending pods (who queues them decides).
+//! To add a plugin, add one file and one table entry. A filter in `filters/` decides whether a node is feasible
+//! (`check`) and why not (`explain`). A score in `scores/` ranks the feasible nodes.
+//!
+//! The caller's queue orders pending pods by priority.
 
 mod amounts;
 mod devices;

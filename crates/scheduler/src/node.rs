@@ -1,4 +1,4 @@
-//! A node as placing sees it. Main type: [`Node`].
+//! The scheduler's view of a node.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -9,51 +9,51 @@ use crate::{
     raw,
 };
 
-/// What keeps pods off a node.
+/// A node taint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Taint {
-    /// Its key.
+    /// The taint's key.
     pub key: String,
-    /// Its value; may be empty.
+    /// The taint's value, which may be empty.
     pub value: String,
     /// `NoSchedule`, `PreferNoSchedule` or `NoExecute`.
     pub effect: String,
 }
 
-/// What placing needs to know of a Node object.
+/// The fields of a Node that scheduling uses.
 #[derive(Clone, Debug, Default)]
 pub struct Node {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Its labels.
+    /// The node's labels.
     pub labels: Labels,
-    /// Its taints.
+    /// The node's taints.
     pub taints: Vec<Taint>,
-    /// It takes no new pods.
+    /// Whether the node is cordoned.
     pub unschedulable: bool,
-    /// What pods can have of it.
+    /// The resources available to pods.
     pub allocatable: Amounts,
-    /// Images it has: name and bytes.
+    /// The names and sizes in bytes of the images on the node.
     pub images: Vec<(String, i64)>,
 }
 
-/// A Node object that cannot be read.
+/// An error from parsing a Node.
 #[derive(Debug)]
 pub struct NodeError(serde_json::Error);
 
 impl std::fmt::Display for NodeError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "the node cannot be read: {}", self.0)
+        write!(f, "cannot parse the node: {}", self.0)
     }
 }
 
 impl std::error::Error for NodeError {}
 
 impl Node {
-    /// Reads a Node object.
+    /// Parses a Node object.
     ///
     /// # Errors
-    /// Where a field has the wrong type.
+    /// Fails if a field has the wrong type.
     pub fn read(object: &Value) -> Result<Self, NodeError> {
         let raw = raw::Node::deserialize(object).map_err(NodeError)?;
         let taint = |raw: raw::Taint| Taint { key: raw.key, value: raw.value, effect: raw.effect };
@@ -71,7 +71,7 @@ impl Node {
         })
     }
 
-    /// Whether a filter may say something else about it than about another.
+    /// Returns whether the nodes differ in a field that filters use.
     pub(crate) fn differs(&self, other: &Self) -> bool {
         self.unschedulable != other.unschedulable
             || self.allocatable != other.allocatable
@@ -79,7 +79,7 @@ impl Node {
             || self.taints != other.taints
     }
 
-    /// Bytes of an image that it has.
+    /// Returns an image's size in bytes, if the node has it.
     pub(crate) fn image(&self, name: &str) -> Option<i64> {
         let found = self.images.binary_search_by(|(own, _)| own.as_str().cmp(name)).ok()?;
         Some(self.images[found].1)

@@ -1,4 +1,4 @@
-//! One placement: filter the nodes, score the rest, take the best. Main function: [`place`].
+//! One scheduling cycle: filters the nodes, scores the feasible ones and selects the best.
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/kube-scheduler/#kube-scheduler-implementation>.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,46 +14,46 @@ use crate::{
     unschedulable::{NO_VICTIMS, NOT_HELPFUL, Preempting, Unschedulable},
 };
 
-/// Where a pod goes.
+/// The result of scheduling a pod.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Placement {
-    /// The node's name.
+    /// The selected node's name.
     pub node: String,
-    /// Its score; 0 if it was the only one.
+    /// The node's score, or 0 if it was the only candidate.
     pub score: i64,
-    /// How many nodes would do.
+    /// The number of feasible nodes.
     pub feasible: usize,
-    /// What is to be done about its claims first.
+    /// The PVC updates to write before binding.
     pub choices: Vec<Choice>,
-    /// What is to be written about its claims of devices first.
+    /// The ResourceClaim updates to write before binding.
     pub grants: Vec<Grant>,
 }
 
-/// What all nodes are compared with: the pod, the cluster, and what is worked out once for both.
+/// The state of one scheduling cycle: the pod, the snapshot and what is precomputed from them.
 pub(crate) struct Cycle<'a> {
     pub(crate) pod: &'a Pod,
     pub(crate) snapshot: &'a ClusterSnapshot,
-    /// The only nodes that the pod's affinity names, if it does.
+    /// The only nodes to consider, if the pod's affinity lists them by name.
     only: Option<BTreeSet<&'a str>>,
     pub(crate) spreading: Spreading<'a>,
     pub(crate) neighbours: Neighbours<'a>,
     pub(crate) storage: Wants<'a>,
     pub(crate) devices: devices::Wants<'a>,
-    /// Those that concern the pod.
+    /// The filters that apply to the pod.
     filters: Vec<&'static Filter>,
 }
 
-/// A known node and its sums.
+/// A node and its cached totals.
 #[derive(Clone, Copy)]
 pub(crate) struct Candidate<'a> {
     pub(crate) state: &'a NodeState,
     pub(crate) node: &'a Node,
 }
 
-/// The best node for a pod.
+/// Selects the best node for a pod.
 ///
 /// # Errors
-/// [`Unschedulable`] where no node will do.
+/// Returns [`Unschedulable`] if no node is feasible.
 pub fn place(pod: &Pod, snapshot: &ClusterSnapshot) -> Result<Placement, Box<Unschedulable>> {
     if snapshot.is_empty() {
         return Err(Unschedulable::no_nodes().into());
@@ -63,7 +63,7 @@ pub fn place(pod: &Pod, snapshot: &ClusterSnapshot) -> Result<Placement, Box<Uns
     let devices = devices::Wants::of(pod, snapshot)
         .map_err(|why| Unschedulable::everywhere(snapshot.len(), pod, "DynamicResources", why))?;
     let cycle = Cycle::new(pod, snapshot, storage, devices);
-    // Others have gone from it for this pod.
+    // Try the nominated node first, because pods were preempted there for this one.
     let kept = snapshot.nominated(&pod.key()).and_then(|node| cycle.candidate(node));
     if let Some(kept) = kept.filter(|one| cycle.fits(one)) {
         return Ok(cycle.placement(&kept, 0, 1));
@@ -76,7 +76,7 @@ pub fn place(pod: &Pod, snapshot: &ClusterSnapshot) -> Result<Placement, Box<Uns
     }
 }
 
-/// Whether a node reaches all that a pod's claims are bound to.
+/// Returns whether a node can access all the volumes bound to a pod's claims.
 #[must_use]
 pub fn reaches(pod: &Pod, node: &str, snapshot: &ClusterSnapshot) -> bool {
     let node = snapshot.node(node);
@@ -92,12 +92,12 @@ fn best(cycle: &Cycle<'_>, feasible: &[Candidate<'_>]) -> Placement {
     cycle.placement(best, *score, feasible.len())
 }
 
-/// FNV-1a: spreads equal choices over the nodes, the same way each time.
+/// An FNV-1a hash that breaks ties deterministically and spreads them over the nodes.
 pub(crate) fn mix(uid: &str, node: &str) -> u64 {
     mixer(uid)(node)
 }
 
-/// The same for many nodes.
+/// Like [`mix`], with the UID hashed once for many nodes.
 fn mixer(uid: &str) -> impl Fn(&str) -> u64 {
     let add = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     let of_pod = uid.bytes().chain([0]).fold(0xcbf2_9ce4_8422_2325, add);
@@ -130,7 +130,7 @@ impl<'a> Cycle<'a> {
         all.filter(move |one| named(one.node))
     }
 
-    /// A node by its name.
+    /// Looks up a node by name.
     pub(crate) fn candidate(&self, name: &str) -> Option<Candidate<'a>> {
         let state = self.snapshot.state(name)?;
         Some(Candidate { state, node: state.node.as_ref()? })
@@ -140,12 +140,12 @@ impl<'a> Cycle<'a> {
         self.refusing(candidate).is_none()
     }
 
-    /// The first filter that refuses a node.
+    /// Returns the first filter that rejects a node.
     fn refusing(&self, candidate: &Candidate<'_>) -> Option<&'static Filter> {
         self.filters.iter().copied().find(|filter| !(filter.check)(self, candidate))
     }
 
-    /// Whether a node may take the pod once less important ones are gone.
+    /// Returns whether preempting lower-priority pods could make the node feasible.
     pub(crate) fn may_yield(&self, candidate: &Candidate<'_>) -> bool {
         let passing = |filter: &Filter| !(filter.explain)(self, candidate).lasting;
         self.less_important_on(candidate) && self.refusing(candidate).is_some_and(passing)
@@ -155,7 +155,7 @@ impl<'a> Cycle<'a> {
         candidate.state.pods.values().any(|other| other.priority < self.pod.priority)
     }
 
-    /// Why no node will do: of each node what the first filter says that refuses it.
+    /// Explains why no node is feasible, using the first rejection of each node.
     fn explain(&self) -> Unschedulable {
         let mut why = Unschedulable { nodes: self.snapshot.len(), ..Unschedulable::default() };
         let mut preemption = BTreeMap::new();
@@ -182,7 +182,7 @@ impl<'a> Cycle<'a> {
         why
     }
 
-    /// Why making other pods go from a node does not help, if it does not.
+    /// Returns why preemption on this node would not help.
     fn preemption(&self, candidate: &Candidate<'_>, refusal: &Refusal) -> String {
         match refusal.reasons.first() {
             Some(first) if !refusal.lasting && self.less_important_on(candidate) => first.clone(),
@@ -192,7 +192,7 @@ impl<'a> Cycle<'a> {
     }
 }
 
-/// The nodes that the required node affinity names, if each of its terms does.
+/// Returns the nodes that the required node affinity lists by name, if every term does so.
 fn named(pod: &Pod) -> Option<BTreeSet<&str>> {
     let terms = pod.node_terms.as_ref()?;
     let lists: Option<Vec<BTreeSet<&str>>> = terms.iter().map(|term| term.named()).collect();

@@ -1,7 +1,8 @@
-//! A pod as placing sees it. Main type: [`Pod`].
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/>; what a pod requests:
+//! The scheduler's view of a pod.
+//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/> and, for effective requests,
 //! <https://kubernetes.io/docs/concepts/workloads/pods/init-containers/#resource-sharing-within-containers>.
-//! Leaves out: amounts that a resize under way holds beside the wanted ones.
+//!
+//! Resources that an in-progress resize holds beyond the desired requests are not counted.
 
 use api::kinds::pod::ephemeral_claim;
 use serde::Deserialize;
@@ -16,116 +17,116 @@ use crate::{
     terms::{NodeTerm, PodTerm, Preference, Spread, Toleration},
 };
 
-/// What a container without a CPU request counts as in scores, so that such pods do not all go to one node.
+/// The CPU request assumed for scoring if a container has none, so that such pods do not all go to one node.
 const USUAL_MILLI_CPU: i64 = 100;
 
-/// As [`USUAL_MILLI_CPU`], in bytes of memory.
+/// The memory request in bytes assumed for scoring if a container has none.
 const USUAL_MEMORY: i64 = 200 << 20;
 
-/// Why a pod goes that makes room, as its condition `DisruptionTarget` says.
+/// The `DisruptionTarget` reason of a preempted pod.
 pub const PREEMPTED: &str = "PreemptionByScheduler";
 
-/// What placing needs to know of a Pod object.
+/// The fields of a Pod that scheduling uses.
 #[derive(Clone, Debug, Default)]
 pub struct Pod {
-    /// Its namespace.
+    /// The pod's namespace.
     pub namespace: String,
-    /// Its name.
+    /// The pod's name.
     pub name: String,
-    /// Its UID.
+    /// The pod's UID.
     pub uid: String,
-    /// Its labels.
+    /// The pod's labels.
     pub labels: Labels,
-    /// UID of the object that controls it, or nothing.
+    /// The UID of its controller, or empty.
     pub controller: String,
-    /// The node it is bound to, or nothing.
+    /// The node it is bound to, or empty.
     pub node: String,
-    /// Who is to place it.
+    /// Its `schedulerName`.
     pub scheduler: String,
-    /// Higher goes first.
+    /// Its priority. Higher values are scheduled first.
     pub priority: i32,
-    /// Whether less important pods may be made to go for it.
+    /// Whether it may preempt lower-priority pods.
     pub preempts: bool,
-    /// It has run to its end and uses nothing any more.
+    /// Whether it is terminal and no longer uses resources.
     pub finished: bool,
-    /// Its deletion has begun.
+    /// Whether it is being deleted.
     pub deleting: bool,
-    /// It was told to go for a more important one.
+    /// Whether it has been preempted.
     pub preempted: bool,
-    /// The node from which others are going for it, or nothing.
+    /// Its `nominatedNodeName`, or empty.
     pub nominated: String,
-    /// When its node took it on; a text that sorts by time.
+    /// Its `startTime`, as a string that sorts chronologically.
     pub started: String,
-    /// Somebody holds it back, or claims are yet to be made for it.
+    /// Whether it has scheduling gates or waits for ResourceClaims to be generated.
     pub gated: bool,
-    /// Devices that it claims.
+    /// Its ResourceClaims.
     pub device_claims: Vec<DeviceClaim>,
-    /// Resources that Kubernetes itself does not know.
+    /// Its extended resource requests.
     pub(crate) extended: Vec<Extended>,
-    /// What it asks of its node.
+    /// Its effective resource requests.
     pub requests: Amounts,
-    /// The same where every container asks for some CPU and memory: what scores count.
+    /// Its requests with defaults for missing CPU and memory, used for scoring.
     pub usual: Amounts,
-    /// Ports of the node that it takes.
+    /// Its host ports.
     pub ports: Vec<HostPort>,
-    /// Images of its containers, with a tag or digest.
+    /// Its container images, each with a tag or digest.
     pub images: Vec<String>,
-    /// Taints it can live with.
+    /// Its tolerations.
     pub tolerations: Vec<Toleration>,
-    /// Labels that its node must have.
+    /// Its node selector.
     pub node_selector: Labels,
-    /// Terms of which its node must meet one, if there are any.
+    /// Its required node affinity terms, of which one must match.
     pub node_terms: Option<Vec<NodeTerm>>,
-    /// Nodes it would like.
+    /// Its preferred node affinity.
     pub liked_nodes: Vec<Preference<NodeTerm>>,
-    /// Pods it must be near.
+    /// Its required pod affinity.
     pub near: Vec<PodTerm>,
-    /// Pods it must be far from.
+    /// Its required pod anti-affinity.
     pub far: Vec<PodTerm>,
-    /// Pods it would like to be near (weight above 0) or far from (below).
+    /// Its preferred pod affinity (positive weights) and anti-affinity (negative weights).
     pub liked_pods: Vec<Preference<PodTerm>>,
-    /// How it wants to be spread.
+    /// Its topology spread constraints.
     pub spread: Vec<Spread>,
-    /// Claims of storage that it uses: their names, and whether each is made for it and goes with it.
+    /// The names of its PVCs, each with whether it is ephemeral.
     pub claims: Vec<(String, bool)>,
-    /// Its wishes about other pods, as text: pods with equal ones are counted together.
+    /// Its serialized pod affinity and anti-affinity. Pods with equal values are counted together.
     pub(crate) wishes: String,
 }
 
-/// A claim of devices, as a pod names it.
+/// A pod's reference to a ResourceClaim.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeviceClaim {
-    /// Name of the ResourceClaim; `None` while it is yet to be made from a template.
+    /// The claim's name, or `None` until it is generated from a template.
     pub claim: Option<String>,
-    /// It is made for the pod, and goes with it.
+    /// Whether the claim is generated for the pod and deleted with it.
     pub is_made: bool,
 }
 
-/// A port of a node.
+/// A host port that a pod uses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostPort {
-    /// The port.
+    /// The port number.
     pub port: u16,
     /// `TCP`, `UDP` or `SCTP`.
     pub protocol: String,
-    /// The address, `0.0.0.0` for all.
+    /// The host IP, or `0.0.0.0` for all addresses.
     pub address: String,
 }
 
-/// A Pod object that cannot be read.
+/// An error from parsing a Pod.
 #[derive(Debug)]
 pub struct PodError(serde_json::Error);
 
 impl std::fmt::Display for PodError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "the pod cannot be read: {}", self.0)
+        write!(f, "cannot parse the pod: {}", self.0)
     }
 }
 
 impl std::error::Error for PodError {}
 
 impl HostPort {
-    /// Any address.
+    /// The wildcard address.
     const ANY: &'static str = "0.0.0.0";
 
     fn of(raw: &raw::Port) -> Option<Self> {
@@ -135,7 +136,7 @@ impl HostPort {
         (raw.host_port > 0).then_some(port)
     }
 
-    /// Whether both cannot be taken.
+    /// Returns whether the two ports conflict.
     #[must_use]
     pub fn clashes(&self, other: &Self) -> bool {
         let addresses = self.address == other.address || self.address == Self::ANY || other.address == Self::ANY;
@@ -144,10 +145,10 @@ impl HostPort {
 }
 
 impl Pod {
-    /// Reads a Pod object.
+    /// Parses a Pod object.
     ///
     /// # Errors
-    /// Where a field has the wrong type.
+    /// Fails if a field has the wrong type.
     pub fn read(object: &Value) -> Result<Self, PodError> {
         let raw = raw::Pod::deserialize(object).map_err(PodError)?;
         let mut pod = Self::of(raw);
@@ -215,19 +216,19 @@ impl Pod {
         }
     }
 
-    /// Namespace and name.
+    /// Returns `namespace/name`.
     #[must_use]
     pub fn key(&self) -> String {
         format!("{}/{}", self.namespace, self.name)
     }
 
-    /// Whether it can live with a taint.
+    /// Returns whether the pod tolerates a taint.
     #[must_use]
     pub fn tolerates(&self, taint: &Taint) -> bool {
         self.tolerations.iter().any(|toleration| toleration.covers(taint))
     }
 
-    /// The first taint that keeps it off a node.
+    /// Returns the node's first NoSchedule or NoExecute taint that the pod does not tolerate.
     #[must_use]
     pub fn repelled_by<'a>(&self, node: &'a Node) -> Option<&'a Taint> {
         let repels =
@@ -235,7 +236,7 @@ impl Pod {
         node.taints.iter().find(repels)
     }
 
-    /// Whether a node meets its node selector and required node affinity.
+    /// Returns whether a node matches the node selector and required node affinity.
     #[must_use]
     pub fn may_choose(&self, node: &Node) -> bool {
         self.node_selector.iter().all(|(key, value)| label(&node.labels, key) == Some(value))
@@ -244,7 +245,7 @@ impl Pod {
 }
 
 impl raw::ClaimOfPod {
-    /// `None` where the pod has turned out to need none.
+    /// Returns `None` if the status says that no claim is needed.
     fn read(&self, made: &[raw::MadeClaim]) -> Option<DeviceClaim> {
         if let Some(name) = &self.resource_claim_name {
             return Some(DeviceClaim { claim: Some(name.clone()), is_made: false });
@@ -283,7 +284,8 @@ impl raw::Container {
 }
 
 impl raw::PodSpec {
-    /// Containers and sidecars run together; each init container runs beside the sidecars before it.
+    /// Computes the effective requests. Containers and sidecars run together; each init container runs alongside the
+    /// sidecars before it.
     fn requests(&self, milli_cpu: i64, memory: i64) -> Amounts {
         let mut all = Amounts::default();
         for container in &self.containers {
@@ -314,7 +316,7 @@ impl raw::PodSpec {
         containers.flat_map(|(at, (one, ends))| Extended::of(at, one, ends)).collect()
     }
 
-    /// What is requested for the pod as a whole replaces the sum over its containers.
+    /// Pod-level requests replace the sum over the containers.
     fn of_the_pod(&self, all: &mut Amounts) {
         let whole: &Map<String, Value> = &self.resources.requests;
         let amounts = Amounts::of(whole);
@@ -328,7 +330,7 @@ impl raw::PodSpec {
     }
 }
 
-/// An image's name as nodes list it.
+/// Normalizes an image name to the form that nodes report.
 fn tagged(image: &str) -> String {
     let after_host = image.rsplit('/').next().unwrap_or(image);
     if after_host.contains(':') { image.to_owned() } else { format!("{image}:latest") }

@@ -1,4 +1,4 @@
-//! Which less important pods go so that a pod has a node. Main function: [`preempt`].
+//! Preemption: selects lower-priority pods to evict so that a pod fits.
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/pod-priority-preemption/>.
 
 use std::cmp::Reverse;
@@ -13,23 +13,24 @@ use crate::{
     unschedulable::{Preempting, Unschedulable},
 };
 
-/// Nodes on which it is tried out, as upstream: more would seldom find better.
+/// The maximum number of candidate nodes, as upstream. More would rarely find a better one.
 const TRIED: usize = 100;
 
-/// What is to be done so that a pod has a node.
+/// A preemption decision.
 #[derive(Clone, Debug)]
 pub struct Preemption {
-    /// The node.
+    /// The nominated node.
     pub node: String,
-    /// Pods that have to go from it, the most important first.
+    /// The pods to evict, most important first.
     pub victims: Vec<Arc<Pod>>,
-    /// Less important pods that waited for the same node.
+    /// The lower-priority pods that were nominated to the same node.
     pub outdone: Vec<Arc<Pod>>,
-    /// How many victims a disruption budget would have kept.
+    /// The number of victims whose eviction violates a disruption budget.
     violations: usize,
 }
 
-/// The node where least is lost for a pod that none would take as it is; `why` tells then what became of it. The snapshot is the same afterwards.
+/// Finds the node where preemption does the least harm, and records the outcome in `why`. Leaves the snapshot
+/// unchanged.
 pub fn preempt(pod: &Pod, snapshot: &mut ClusterSnapshot, why: &mut Unschedulable) -> Option<Preemption> {
     if !matches!(why.preemption, Preempting::Helpless(_)) {
         return None;
@@ -44,13 +45,13 @@ pub fn preempt(pod: &Pod, snapshot: &mut ClusterSnapshot, why: &mut Unschedulabl
     Some(found)
 }
 
-/// Whether pods are already going for it.
+/// Returns whether earlier victims of this pod are still terminating.
 fn waits(pod: &Pod, snapshot: &ClusterSnapshot) -> bool {
     let node = snapshot.nominated(&pod.key()).and_then(|node| snapshot.state(node));
     node.is_some_and(|state| state.pods.values().any(|other| other.preempted && other.priority < pod.priority))
 }
 
-/// Nodes that refuse it for what less important pods may be to blame for.
+/// Returns the nodes whose rejection may be caused by lower-priority pods.
 fn hopeful(pod: &Pod, snapshot: &ClusterSnapshot) -> Vec<String> {
     let (Ok(storage), Ok(devices)) = (Wants::of(pod, snapshot), devices::Wants::of(pod, snapshot)) else {
         return Vec::new();
@@ -61,7 +62,7 @@ fn hopeful(pod: &Pod, snapshot: &ClusterSnapshot) -> Vec<String> {
     candidates.map(|one| one.node.name.clone()).collect()
 }
 
-/// Takes all less important pods from a node, and gives back those that do not stand in the way.
+/// Simulates removing all lower-priority pods from a node, then restores those that need not be evicted.
 fn on(pod: &Pod, node: &str, snapshot: &mut ClusterSnapshot) -> Option<Preemption> {
     let state = snapshot.state(node)?;
     let mut less: Vec<Arc<Pod>> = state.pods.values().filter(|other| other.priority < pod.priority).cloned().collect();
@@ -88,7 +89,7 @@ fn on(pod: &Pod, node: &str, snapshot: &mut ClusterSnapshot) -> Option<Preemptio
     (helps && !victims.is_empty()).then(|| Preemption { node: node.to_owned(), victims, outdone, violations })
 }
 
-/// Whether a node from [`hopeful`] would take a pod as things are.
+/// Returns whether the pod currently fits on a node from [`candidate_nodes`].
 fn takes(pod: &Pod, node: &str, snapshot: &ClusterSnapshot) -> bool {
     let (Ok(storage), Ok(devices)) = (Wants::of(pod, snapshot), devices::Wants::of(pod, snapshot)) else {
         return false;
@@ -97,13 +98,13 @@ fn takes(pod: &Pod, node: &str, snapshot: &ClusterSnapshot) -> bool {
     cycle.candidate(node).is_some_and(|candidate| cycle.fits(&candidate))
 }
 
-/// Sorts the most important pods first: by priority, then by how long they have run.
+/// Returns a sort key with the most important pods first: by priority, then by start time.
 fn importance(pod: &Pod) -> (Reverse<i32>, bool, &str) {
     (Reverse(pod.priority), pod.started.is_empty(), &pod.started)
 }
 
 impl Preemption {
-    /// Sorts the least harm first, as upstream weighs it.
+    /// Returns a sort key with the least harm first, using upstream's criteria.
     fn loss(&self) -> (usize, i32, i64, usize, Reverse<(bool, String)>) {
         let highest = self.victims.first().map_or(i32::MIN, |pod| pod.priority);
         let sum = self.victims.iter().map(|pod| i64::from(pod.priority) - i64::from(i32::MIN)).sum();

@@ -1,4 +1,4 @@
-//! The fields of Pods and Nodes that placing looks at, as they are stored. Everything else is ignored.
+//! Deserialization types for the Pod and Node fields that scheduling uses. Other fields are ignored.
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/>.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Scores: which of the nodes that will do is best for a pod. Main type: [`Score`].
+//! Score plugins, which rank the feasible nodes.
 //! Spec: <https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>.
 
 use crate::place::{Candidate, Cycle};
@@ -11,18 +11,18 @@ mod room;
 mod spreading;
 mod taints;
 
-/// The best score of one rule.
+/// The maximum score of one plugin.
 const MAX: i64 = 100;
 
-/// One rule.
+/// A score plugin.
 pub(crate) struct Score {
-    /// How much it counts beside others.
+    /// The plugin's weight in the total.
     weight: i64,
-    /// A score from 0 to [`MAX`] for each node, in their order; `None` where the rule has nothing to say.
+    /// Returns a score from 0 to [`MAX`] for each node, in order, or `None` if the plugin does not apply.
     all: fn(&Cycle<'_>, &[Candidate<'_>]) -> Option<Vec<i64>>,
 }
 
-/// Every score, with upstream's weights.
+/// All score plugins, with upstream's weights.
 const SCORES: &[Score] = &[
     taints::SCORE,
     node_affinity::SCORE,
@@ -33,7 +33,7 @@ const SCORES: &[Score] = &[
     images::SCORE,
 ];
 
-/// The weighted sums for these nodes.
+/// Returns each node's weighted total.
 pub(crate) fn totals(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Vec<i64> {
     let mut totals = vec![0; nodes.len()];
     for score in SCORES {
@@ -44,7 +44,7 @@ pub(crate) fn totals(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Vec<i64> {
     totals
 }
 
-/// Stretches scores so that the largest is [`MAX`].
+/// Scales the scores so that the largest is [`MAX`].
 fn stretched(scores: impl Iterator<Item = i64>) -> Vec<i64> {
     let mut scores: Vec<i64> = scores.collect();
     let largest = scores.iter().copied().max().unwrap_or_default();

@@ -1,7 +1,7 @@
-//! Nodes, and the pods bound to them, with the sums that placements need. Main type: [`ClusterSnapshot`].
+//! The scheduler's cache of nodes, their pods and the totals that scheduling needs.
 //!
-//! Kept one change at a time: each costs what the changed object is, whatever the cluster's size. A pod may come before
-//! its node and outlive it; its node is then a name without facts, which takes no pods.
+//! Updates are incremental: their cost depends on the changed object, not on the cluster's size. A pod can be seen
+//! before its node and can outlive it. The node is then a placeholder that accepts no pods.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -22,13 +22,13 @@ mod nomination;
 pub use budget::Budget;
 pub(crate) use classes::{Class, Classes};
 
-/// Index of a node in a snapshot.
+/// The index of a node in the snapshot.
 pub(crate) type Slot = usize;
 
-/// See the file's head.
+/// The cluster state that scheduling decisions are based on.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterSnapshot {
-    /// Never shrinks by more than its end; free places are used again.
+    /// Node states by slot. Free slots are reused.
     slots: Vec<NodeState>,
     free: Vec<Slot>,
     by_name: HashMap<String, Slot>,
@@ -36,41 +36,41 @@ pub struct ClusterSnapshot {
     pods: HashMap<String, Bound>,
     classes: Classes,
     namespaces: HashMap<String, Labels>,
-    /// How many nodes have an image.
+    /// The number of nodes that have each image.
     images: HashMap<String, usize>,
-    /// What pods' claims lead to.
+    /// The PVCs, volumes and StorageClasses.
     pub storage: Storage,
-    /// What pods' claims of devices lead to.
+    /// The ResourceClaims, devices and DeviceClasses.
     pub devices: Devices,
-    /// How many of its pods use a claim.
+    /// The number of pods that use each PVC.
     claims: HashMap<String, usize>,
-    /// How many pods may be taken away on purpose, by the budget's namespace and name.
+    /// The PodDisruptionBudgets, by namespace and name.
     pub budgets: BTreeMap<String, Budget>,
-    /// Pods for which others are going, and from which node.
+    /// The nominated node of each preempting pod.
     nominated: HashMap<String, String>,
 }
 
-/// One node and what its pods use.
+/// A node and the resources that its pods use.
 #[derive(Clone, Debug, Default)]
 pub struct NodeState {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// The node, once it is known.
+    /// The node, or `None` if only its pods are known.
     pub node: Option<Node>,
-    /// The sum of what its pods request.
+    /// The sum of its pods' requests.
     pub requested: Amounts,
-    /// The same as scores count it.
+    /// The same sum with the default requests used for scoring.
     pub usual: Amounts,
     /// Its pods, by namespace and name.
     pub pods: BTreeMap<String, Arc<Pod>>,
-    /// Ports its pods take, and how many take them.
+    /// The host ports in use, each with its number of pods.
     pub ports: BTreeMap<HostPort, usize>,
-    /// Pods without a node for which others are going from this one, by namespace and name.
+    /// The pending pods nominated to this node, by namespace and name.
     pub awaited: BTreeMap<String, Arc<Pod>>,
     pub(crate) slot: Slot,
 }
 
-/// A pod that uses a node.
+/// A pod that is bound to, or assumed on, a node.
 #[derive(Clone, Debug)]
 pub(crate) struct Bound {
     pub(crate) pod: Arc<Pod>,
@@ -79,7 +79,7 @@ pub(crate) struct Bound {
 }
 
 impl ClusterSnapshot {
-    /// A node came or changed. Tells whether pods that had no node may have one now.
+    /// Adds or updates a node. Returns whether unschedulable pods may fit now.
     pub fn set_node(&mut self, node: Node) -> bool {
         let slot = self.slot(&node.name);
         let may_help = self.slots[slot].node.as_ref().is_none_or(|old| old.differs(&node));
@@ -90,7 +90,7 @@ impl ClusterSnapshot {
         may_help
     }
 
-    /// A node is gone. Its pods stay until they are removed.
+    /// Removes a node. Its pods stay until they are removed.
     pub fn remove_node(&mut self, name: &str) {
         let Some(slot) = self.by_name.get(name).copied() else { return };
         self.count_images(slot, false);
@@ -98,7 +98,7 @@ impl ClusterSnapshot {
         self.release(slot);
     }
 
-    /// A pod came or changed. One that is bound to no node changes nothing, unless it is assumed on one.
+    /// Adds or updates a pod. An unbound pod is not counted, but stays assumed if it already is.
     pub fn set_pod(&mut self, pod: Pod) {
         let key = pod.key();
         let assumed = self.pods.get(&key).filter(|bound| bound.assumed && bound.pod.uid == pod.uid);
@@ -112,12 +112,12 @@ impl ClusterSnapshot {
         }
     }
 
-    /// A pod is gone; `key` is its namespace and name.
+    /// Removes a pod. `key` is its namespace and name.
     pub fn remove_pod(&mut self, key: &str) {
         self.take(key);
     }
 
-    /// As if a pod were gone; what comes back makes it as it was.
+    /// Removes a pod and returns what [`Self::put`] needs to restore it.
     pub(crate) fn take(&mut self, key: &str) -> Option<Bound> {
         let bound = self.pods.remove(key)?;
         let state = &mut self.slots[bound.slot];
@@ -136,12 +136,12 @@ impl ClusterSnapshot {
         Some(bound)
     }
 
-    /// Undoes [`Self::take`] on a node that is known.
+    /// Undoes [`Self::take`] on a known node.
     pub(crate) fn put(&mut self, bound: Bound) {
         self.insert(bound.pod.key(), bound.pod, bound.slot, bound.assumed);
     }
 
-    /// A pod is about to be bound: it counts from now on, until [`ClusterSnapshot::set_pod`] says better.
+    /// Counts a pod on a node before its binding is observed through [`ClusterSnapshot::set_pod`].
     pub fn assume(&mut self, pod: Arc<Pod>, node: &str) {
         let key = pod.key();
         self.remove_pod(&key);
@@ -149,47 +149,46 @@ impl ClusterSnapshot {
         self.insert(key, pod, slot, true);
     }
 
-    /// A pod was not bound after all.
+    /// Removes an assumed pod whose binding failed.
     pub fn forget(&mut self, key: &str) {
         if self.pods.get(key).is_some_and(|bound| bound.assumed) {
             self.remove_pod(key);
         }
     }
 
-    /// Whether a pod counts somewhere.
+    /// Returns whether the pod is counted on a node.
     #[must_use]
     pub fn holds(&self, key: &str) -> bool {
         self.pods.contains_key(key)
     }
 
-    /// Labels of a namespace, which pods' terms may select by.
+    /// Sets a namespace's labels, for namespace selectors.
     pub fn set_namespace(&mut self, name: &str, labels: Labels) {
         self.namespaces.insert(name.to_owned(), labels);
     }
 
-    /// A namespace is gone.
+    /// Removes a namespace.
     pub fn remove_namespace(&mut self, name: &str) {
         self.namespaces.remove(name);
     }
 
-    /// How many nodes are known.
+    /// Returns the number of known nodes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.known
     }
 
-    /// Whether no node is known.
+    /// Returns whether no node is known.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.known == 0
     }
 
-    /// The known nodes.
+    /// Iterates over the known nodes.
     pub fn nodes(&self) -> impl Iterator<Item = (&NodeState, &Node)> {
         self.slots.iter().filter_map(|state| Some((state, state.node.as_ref()?)))
     }
 
-    /// A known node.
     pub(crate) fn node(&self, name: &str) -> Option<&Node> {
         self.state(name)?.node.as_ref()
     }
@@ -228,7 +227,7 @@ impl ClusterSnapshot {
         self.pods.insert(key, Bound { pod, slot, assumed });
     }
 
-    /// The slot of a node, made if there is none.
+    /// Returns a node's slot, allocating one if needed.
     fn slot(&mut self, name: &str) -> Slot {
         if let Some(slot) = self.by_name.get(name) {
             return *slot;
@@ -243,7 +242,7 @@ impl ClusterSnapshot {
         slot
     }
 
-    /// Frees a slot without node and pods.
+    /// Frees a slot that has no node and no pods.
     fn release(&mut self, slot: Slot) {
         let state = &self.slots[slot];
         if state.node.is_none() && state.pods.is_empty() && state.awaited.is_empty() {
@@ -252,7 +251,7 @@ impl ClusterSnapshot {
         }
     }
 
-    /// How many of its pods use a claim.
+    /// Returns the number of pods that use a PVC.
     pub(crate) fn uses_of_claim(&self, key: &str) -> usize {
         self.claims.get(key).copied().unwrap_or_default()
     }

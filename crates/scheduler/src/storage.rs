@@ -1,5 +1,6 @@
-//! Claims, volumes and classes of storage, and which of them are promised to pods that are about to be bound. Main type:
-//! [`Storage`]. Spec: <https://kubernetes.io/docs/concepts/storage/storage-classes/#volume-binding-mode>.
+//! The scheduler's cache of PVCs, volumes and StorageClasses, including the bindings assumed for pods about to be
+//! bound.
+//! Spec: <https://kubernetes.io/docs/concepts/storage/storage-classes/#volume-binding-mode>.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -23,50 +24,50 @@ pub(crate) use drivers::Drivers;
 pub(crate) use volume::Volume;
 pub(crate) use wants::Wants;
 
-/// See the file's head.
+/// The storage state that volume filters use.
 #[derive(Clone, Debug, Default)]
 pub struct Storage {
-    /// By namespace and name.
+    /// Keyed by namespace and name.
     claims: HashMap<String, Value>,
     volumes: BTreeMap<String, Volume>,
-    /// Volumes that no claim has yet, by class.
+    /// The unbound volumes, by class.
     free: HashMap<String, BTreeSet<String>>,
     classes: HashMap<String, Class>,
-    /// What is chosen for claims and not seen to be written yet.
+    /// The assumed choices whose write has not been observed yet, by claim.
     promises: HashMap<String, Promise>,
-    /// Volumes of these: the claim of each.
+    /// The claim of each assumed volume.
     promised: HashMap<String, String>,
     pub(crate) drivers: Drivers,
 }
 
-/// What is to be done about a claim before the pod that uses it is bound.
+/// What must happen to a claim before its pod is bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Choice {
-    /// It gets this volume.
+    /// Bind the claim to an existing volume.
     Bind {
-        /// Namespace and name.
+        /// The claim's namespace and name.
         claim: String,
-        /// Name.
+        /// The volume's name.
         volume: String,
     },
-    /// A volume is made for it, on the pod's node.
+    /// Provision a volume for the claim on the pod's node.
     Provision {
-        /// Namespace and name.
+        /// The claim's namespace and name.
         claim: String,
     },
 }
 
-/// What is chosen for a claim.
+/// An assumed choice for a claim.
 #[derive(Clone, Debug)]
 struct Promise {
     choice: Choice,
     node: String,
-    /// How many pods wait for it.
+    /// The number of pods that depend on it.
     pods: usize,
 }
 
 impl Choice {
-    /// Whose it is.
+    /// Returns the claim's key.
     #[must_use]
     pub fn claim(&self) -> &str {
         match self {
@@ -76,7 +77,7 @@ impl Choice {
 }
 
 impl Storage {
-    /// A claim came or changed, or is gone; `key` is its namespace and name.
+    /// Adds, updates or removes a PVC. `key` is its namespace and name.
     pub fn set_claim(&mut self, key: &str, claim: Option<Value>) {
         match claim {
             Some(claim) => _ = self.claims.insert(key.to_owned(), claim),
@@ -84,7 +85,7 @@ impl Storage {
         }
     }
 
-    /// A volume came or changed, or is gone.
+    /// Adds, updates or removes a volume.
     pub fn set_volume(&mut self, name: &str, volume: Option<Value>) {
         if let Some(old) = self.volumes.remove(name)
             && let Some(names) = self.free.get_mut(old.class())
@@ -99,7 +100,7 @@ impl Storage {
         self.volumes.insert(name.to_owned(), volume);
     }
 
-    /// A class came or changed, or is gone.
+    /// Adds, updates or removes a StorageClass.
     pub fn set_class(&mut self, name: &str, class: Option<&Value>) {
         match class {
             Some(class) => _ = self.classes.insert(name.to_owned(), Class::read(class)),
@@ -107,7 +108,8 @@ impl Storage {
         }
     }
 
-    /// A CSINode, CSIDriver or CSIStorageCapacity came or changed, or is gone; `key` is its name, or namespace and name.
+    /// Adds, updates or removes a CSINode, CSIDriver or CSIStorageCapacity. `key` is its name, or its namespace and
+    /// name.
     pub fn set_driver(&mut self, kind: &str, key: &str, object: Option<&Value>) {
         match kind {
             "CSINode" => self.drivers.set_node(key, object),
@@ -116,7 +118,8 @@ impl Storage {
         }
     }
 
-    /// The driver of a claim's volume, and what it calls that; one that is yet to be made has the claim's name.
+    /// Returns the CSI driver and handle of a claim's volume. An unprovisioned volume uses the claim's key as its
+    /// handle.
     pub(crate) fn remote(&self, key: &str) -> Option<(String, String)> {
         let claim = self.claim(key)?;
         let volume = self.volume(text(claim, "/spec/volumeName"));
@@ -128,27 +131,27 @@ impl Storage {
         (!driver.is_empty()).then(|| (driver.to_owned(), handle.to_owned()))
     }
 
-    /// A claim, by namespace and name.
+    /// Returns a PVC by namespace and name.
     #[must_use]
     pub fn claim(&self, key: &str) -> Option<&Value> {
         self.claims.get(key)
     }
 
-    /// A volume as it is stored.
+    /// Returns a stored volume.
     #[must_use]
     pub fn volume(&self, name: &str) -> Option<&Value> {
         self.volumes.get(name).map(AsRef::as_ref)
     }
 
-    /// Whether both sides of a claim's binding are written, and its volume is known here.
+    /// Returns whether the claim is fully bound and its volume is in the cache.
     #[must_use]
     pub fn is_bound(&self, key: &str) -> bool {
         let Some(claim) = self.claim(key).filter(|claim| bound(claim)) else { return false };
         text(claim, "/status/phase") == "Bound" && self.volumes.contains_key(text(claim, "/spec/volumeName"))
     }
 
-    /// Keeps others from what is chosen for a pod on a node, until it is forgotten. Tells whether that is news: pods may
-    /// share a claim.
+    /// Reserves a choice for a pod on a node until it is forgotten. Returns `false` if another pod that shares the
+    /// claim already reserved it.
     pub fn promise(&mut self, choice: &Choice, node: &str) -> bool {
         if let Some(known) = self.promises.get_mut(choice.claim()) {
             known.pods += 1;
@@ -162,7 +165,7 @@ impl Storage {
         true
     }
 
-    /// A pod waits no longer for what was chosen.
+    /// Releases one pod's reservation of a choice.
     pub fn forget(&mut self, choice: &Choice) {
         let Some(known) = self.promises.get_mut(choice.claim()) else { return };
         known.pods -= 1;
@@ -174,19 +177,19 @@ impl Storage {
         }
     }
 
-    /// The node on which a claim's volume is being made.
+    /// Returns the node on which a claim's volume is being provisioned.
     fn node_of<'a>(&'a self, key: &str, claim: &'a Value) -> Option<&'a str> {
         let making = self.promises.get(key).filter(|known| matches!(known.choice, Choice::Provision { .. }));
         meta::annotation(claim, SELECTED_NODE).or_else(|| making.map(|known| known.node.as_str()))
     }
 
-    /// The class of a claim that waits for its first consumer.
+    /// Returns the class of an unbound claim with delayed binding.
     fn delayed(&self, claim: &Value) -> Option<&Class> {
         let waits = text(claim, "/spec/volumeName").is_empty();
         self.classes.get(class(claim)?).filter(|class| class.waits && waits)
     }
 
-    /// The volume that is promised to a claim.
+    /// Returns the volume assumed for a claim.
     fn promised_to(&self, key: &str) -> Option<&Volume> {
         match &self.promises.get(key)?.choice {
             Choice::Bind { volume, .. } => self.volumes.get(volume),
@@ -194,7 +197,7 @@ impl Storage {
         }
     }
 
-    /// The volumes that a claim might get: those that are promised to nobody.
+    /// Returns the free volumes of the claim's class that are not assumed for any claim.
     fn candidates<'a>(&'a self, claim: &Value) -> impl Iterator<Item = &'a Volume> {
         let names = self.free.get(class(claim).unwrap_or_default()).into_iter().flatten();
         names.filter(|name| !self.promised.contains_key(*name)).map(|name| &self.volumes[name])
@@ -205,7 +208,7 @@ fn bound(claim: &Value) -> bool {
     !text(claim, "/spec/volumeName").is_empty() && meta::annotation(claim, BIND_COMPLETED).is_some()
 }
 
-/// Whether only one pod may use a claim at a time.
+/// Returns whether the claim is ReadWriteOncePod.
 pub(crate) fn once(claim: &Value) -> bool {
     items(claim, "/spec/accessModes").iter().any(|mode| mode == "ReadWriteOncePod")
 }

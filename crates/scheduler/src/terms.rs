@@ -1,5 +1,5 @@
-//! What pods ask of nodes and of each other, ready to be matched. Main types: [`NodeTerm`], [`PodTerm`], [`Spread`] and
-//! [`Toleration`]. Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/>,
+//! Parsed affinity terms, spread constraints and tolerations.
+//! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/>,
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/>.
 
 use std::{collections::BTreeSet, iter};
@@ -13,13 +13,13 @@ use crate::{
     raw,
 };
 
-/// Conditions on a node that must all hold. A term without any selects no node.
+/// A node selector term. All its requirements must hold; an empty term matches no node.
 #[derive(Clone, Debug, Default)]
 pub struct NodeTerm {
     labels: Vec<Requirement>,
-    /// On the node's name: the values, and whether it must be one of them.
+    /// Requirements on the node's name: the values, and `true` for `In` or `false` for `NotIn`.
     names: Vec<(BTreeSet<String>, bool)>,
-    /// It is malformed, so that nothing meets it.
+    /// Whether the term is malformed and matches nothing.
     broken: bool,
 }
 
@@ -44,7 +44,7 @@ impl NodeTerm {
         term
     }
 
-    /// Whether a node meets it.
+    /// Returns whether the node matches.
     #[must_use]
     pub fn matches(&self, node: &Node) -> bool {
         !self.broken
@@ -52,7 +52,7 @@ impl NodeTerm {
             && self.names.iter().all(|(names, among)| names.contains(&node.name) == *among)
     }
 
-    /// The only nodes that can meet it, where it names them.
+    /// Returns the only nodes that can match, if the term lists them by name.
     pub(crate) fn named(&self) -> Option<BTreeSet<&str>> {
         let mut lists = self.names.iter().filter(|(_, among)| *among).map(|(names, _)| names);
         let first: BTreeSet<&str> = lists.next()?.iter().map(String::as_str).collect();
@@ -73,27 +73,27 @@ fn requirement(raw: &raw::Requirement) -> Option<Requirement> {
     Requirement::new(&raw.key, operator, raw.values.clone()).ok()
 }
 
-/// A node term and how much it is worth.
+/// A preferred term and its weight.
 #[derive(Clone, Debug)]
 pub struct Preference<T> {
-    /// 1 to 100.
+    /// The weight, from 1 to 100. Negated for anti-affinity.
     pub weight: i64,
-    /// What is preferred.
+    /// The preferred term.
     pub term: T,
 }
 
-/// Other pods in whose topology domain a pod wants to be, or not to be.
+/// A pod affinity or anti-affinity term.
 #[derive(Clone, Debug)]
 pub struct PodTerm {
     selector: selector::Labels,
     namespaces: BTreeSet<String>,
     namespace_selector: Option<selector::Labels>,
-    /// The label of nodes that makes the domains.
+    /// The node label that defines the topology domains.
     pub topology_key: String,
 }
 
 impl PodTerm {
-    /// A term of a pod of this namespace with these labels.
+    /// Parses a term of a pod with this namespace and these labels.
     pub(crate) fn of(raw: &raw::AffinityTerm, namespace: &str, labels: &Labels) -> Self {
         let mut namespaces: BTreeSet<String> = raw.namespaces.iter().cloned().collect();
         if namespaces.is_empty() && raw.namespace_selector.is_none() {
@@ -109,19 +109,19 @@ impl PodTerm {
         }
     }
 
-    /// The only namespaces whose pods it can mean, unless it selects them by labels.
+    /// Returns the only namespaces that can match, or `None` if the term has a namespace selector.
     pub(crate) fn only_namespaces(&self) -> Option<&BTreeSet<String>> {
         self.namespace_selector.is_none().then_some(&self.namespaces)
     }
 
-    /// Whether it means pods of this namespace (which has labels of its own) with these labels.
+    /// Returns whether the term matches a pod, given its namespace, the namespace's labels and its own labels.
     pub(crate) fn matches(&self, namespace: &str, of_namespace: &Labels, labels: &Labels) -> bool {
         let by_labels = || self.namespace_selector.as_ref().is_some_and(|selector| selector.matches(of_namespace));
         (self.namespaces.contains(namespace) || by_labels()) && self.selector.matches(labels)
     }
 }
 
-/// A LabelSelector object and more conditions. What cannot be read selects nothing, as does what is absent.
+/// Parses a LabelSelector and adds requirements. An invalid or absent selector matches nothing.
 pub(crate) fn read(object: &Value, more: impl Iterator<Item = Requirement>) -> selector::Labels {
     match selector::Labels::from_object(object) {
         Ok(own) if object.is_object() => selector::Labels::of(own.requirements().iter().cloned().chain(more).collect()),
@@ -136,22 +136,22 @@ fn values_of<'a>(keys: &'a [String], labels: &'a Labels, operator: Operator) -> 
         .filter_map(move |(key, value)| Requirement::new(key, operator, vec![value.to_owned()]).ok())
 }
 
-/// How evenly pods are to be spread over domains.
+/// A topology spread constraint.
 #[derive(Clone, Debug)]
 pub struct Spread {
-    /// The label of nodes that makes the domains.
+    /// The node label that defines the topology domains.
     pub topology_key: String,
-    /// By how many pods domains may differ; at least 1.
+    /// The maximum difference in pod counts between domains. At least 1.
     pub max_skew: i64,
-    /// Domains that must be there for the least of them to count; fewer count as empty.
+    /// With fewer domains than this, the minimum pod count is taken as zero.
     pub min_domains: i64,
-    /// Whether a node that breaks it is refused, not only scored lower.
+    /// Whether a violation rejects the node instead of lowering its score.
     pub required: bool,
-    /// Whether nodes that the pod's node affinity excludes do not count.
+    /// Whether nodes that the pod's node affinity excludes are ignored.
     pub honors_affinity: bool,
-    /// Whether nodes with taints that the pod does not tolerate do not count.
+    /// Whether nodes with untolerated taints are ignored.
     pub honors_taints: bool,
-    /// Whose pods are counted.
+    /// Selects the pods to count.
     pub selector: selector::Labels,
 }
 
@@ -169,7 +169,7 @@ impl Spread {
     }
 }
 
-/// What lets a pod onto a tainted node. Empty fields match everything.
+/// A pod's toleration. An empty key or effect matches all.
 #[derive(Clone, Debug, Default)]
 pub struct Toleration {
     key: String,
@@ -184,7 +184,7 @@ impl Toleration {
         Self { key, operator, value, effect }
     }
 
-    /// Whether it covers a taint.
+    /// Returns whether the toleration matches a taint.
     #[must_use]
     pub fn covers(&self, taint: &Taint) -> bool {
         let field = |own: &str, other: &str| own.is_empty() || own == other;

@@ -1,4 +1,4 @@
-//! Placements as tables: a cluster, a pod, and the node it gets or the words it is refused with.
+//! Table-driven scheduling tests.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// Nodes `a`, `b`, ... of 2 CPUs, 4 GiB and 10 pods, each with a change.
+/// Returns nodes `a`, `b`, ... with 2 CPUs, 4 GiB and 10 pods, each with one change merged in.
 fn cluster(changes: &[Value]) -> ClusterSnapshot {
     let mut snapshot = ClusterSnapshot::default();
     for (change, name) in changes.iter().zip('a'..) {
@@ -20,7 +20,7 @@ fn cluster(changes: &[Value]) -> ClusterSnapshot {
     snapshot
 }
 
-/// Merges objects into objects; anything else is replaced.
+/// Merges objects recursively and replaces all other values.
 pub(crate) fn merge(object: &mut Value, change: &Value) {
     match (object, change) {
         (Value::Object(object), Value::Object(change)) => {
@@ -30,7 +30,7 @@ pub(crate) fn merge(object: &mut Value, change: &Value) {
     }
 }
 
-/// A pod `n/<name>` with a change of its spec.
+/// Returns pod `n/<name>` with this spec.
 fn pod(name: &str, spec: &Value) -> Pod {
     let metadata = json!({ "name": name, "namespace": "n", "uid": name, "labels": { "app": "x" } });
     Pod::read(&json!({ "metadata": metadata, "spec": spec })).unwrap()
@@ -49,7 +49,7 @@ fn zone(zone: &str) -> Value {
     json!({ "metadata": { "labels": { "topology.kubernetes.io/zone": zone } } })
 }
 
-/// The node that a pod of this spec gets, or why it gets none.
+/// Checks the node that a pod gets, or why it is unschedulable.
 fn check(nodes: &[Value], bound: &[Value], spec: &Value, expect: &str) {
     let mut snapshot = cluster(nodes);
     bound.iter().enumerate().for_each(|(at, spec)| snapshot.set_pod(pod(&format!("bound-{at}"), spec)));
@@ -57,7 +57,7 @@ fn check(nodes: &[Value], bound: &[Value], spec: &Value, expect: &str) {
     assert_eq!(placed.map_or_else(|why| why.to_string(), |placement| placement.node), expect, "{spec}");
 }
 
-/// A refusal's message: the nodes' reasons and what they say of preemption.
+/// Builds the expected message from the filter and preemption reasons.
 fn refused(nodes: usize, reasons: &str, preemption: &str) -> String {
     format!(
         "0/{nodes} nodes are available: {reasons}. no new claims to deallocate, preemption: 0/{nodes} nodes are \
@@ -69,12 +69,12 @@ const NOT_HELPFUL: &str = "Preemption is not helpful for scheduling";
 const NO_VICTIMS: &str = "No preemption victims found for incoming pod";
 
 #[test]
-fn says_that_there_are_no_nodes() {
+fn reports_empty_cluster() {
     check(&[], &[], &json!({}), "no nodes available to schedule pods");
 }
 
 #[test]
-fn resources_that_are_taken_or_not_there_are_named() {
+fn reports_insufficient_resources() {
     let empty = || json!({});
     check(&[empty()], &[], &requests("2", "4Gi"), "a");
     let beyond = refused(1, "1 Insufficient cpu, 1 Insufficient memory", &format!("1 {NOT_HELPFUL}"));
@@ -90,7 +90,7 @@ fn resources_that_are_taken_or_not_there_are_named() {
 }
 
 #[test]
-fn a_pod_waits_for_its_claim_of_devices() {
+fn pod_waits_for_resource_claim() {
     let claims = json!({ "resourceClaims": [{ "name": "gpu", "resourceClaimName": "one" }] });
     check(&[json!({})], &[], &claims, &refused(1, r#"resourceclaim "one" not found"#, &format!("1 {NOT_HELPFUL}")));
 }
@@ -112,7 +112,7 @@ fn init_containers_sidecars_and_overhead_count() {
 }
 
 #[test]
-fn each_node_tells_the_first_reason_and_equal_ones_are_counted() {
+fn aggregates_first_reason_per_node() {
     let taint = |effect: &str| json!({ "spec": { "taints": [{ "key": "k", "value": "v", "effect": effect }] } });
     let cordoned = json!({ "spec": { "unschedulable": true } });
     let reasons = "1 Insufficient cpu, 1 node(s) were unschedulable, 2 node(s) had untolerated taint(s)";
@@ -131,7 +131,7 @@ fn each_node_tells_the_first_reason_and_equal_ones_are_counted() {
 }
 
 #[test]
-fn node_selectors_and_affinity_choose() {
+fn honors_node_selector_and_affinity() {
     let affinity = |terms: Value| {
         let required = json!({ "requiredDuringSchedulingIgnoredDuringExecution": { "nodeSelectorTerms": terms } });
         json!({ "affinity": { "nodeAffinity": required } })
@@ -154,7 +154,7 @@ fn node_selectors_and_affinity_choose() {
 }
 
 #[test]
-fn ports_of_a_node_are_taken_once() {
+fn detects_host_port_conflicts() {
     let port = |ip: &str| json!({ "containers": [{ "ports": [{ "hostPort": 80, "hostIP": ip }] }] });
     let taken = refused(1, "1 node(s) didn't have free ports for the requested pod ports", &format!("1 {NO_VICTIMS}"));
     check(&[json!({})], &[on("a", port(""))], &port("10.0.0.1"), &taken);
@@ -163,7 +163,7 @@ fn ports_of_a_node_are_taken_once() {
 }
 
 #[test]
-fn pods_are_spread_over_domains() {
+fn honors_topology_spread() {
     let spread = |when: &str| {
         let selector = json!({ "matchLabels": { "app": "x" } });
         let key = "topology.kubernetes.io/zone";
@@ -185,7 +185,7 @@ fn pods_are_spread_over_domains() {
 }
 
 #[test]
-fn pods_of_one_controller_are_spread_without_being_asked() {
+fn spreads_controller_pods_by_default() {
     let owned = |name: &str, node: &str| {
         let owner = json!({ "uid": "rs", "controller": true });
         let metadata = json!({ "name": name, "namespace": "n", "uid": name, "ownerReferences": [owner] });
@@ -201,7 +201,7 @@ fn pods_of_one_controller_are_spread_without_being_asked() {
 }
 
 #[test]
-fn pods_are_near_and_far_from_others() {
+fn honors_pod_affinity_and_anti_affinity() {
     let rule = |kind: &str| {
         let term =
             json!({ "labelSelector": { "matchLabels": { "app": "x" } }, "topologyKey": "kubernetes.io/hostname" });
@@ -225,7 +225,7 @@ fn pods_are_near_and_far_from_others() {
 }
 
 #[test]
-fn nodes_with_more_room_fewer_avoided_taints_and_the_image_are_better() {
+fn scores_by_capacity_taints_and_images() {
     let busy = [on("a", requests("1", "2Gi"))];
     check(&[json!({}), json!({})], &busy, &requests("100m", "100Mi"), "b");
     let avoided = json!({ "spec": { "taints": [{ "key": "k", "effect": "PreferNoSchedule" }] } });
@@ -236,18 +236,18 @@ fn nodes_with_more_room_fewer_avoided_taints_and_the_image_are_better() {
 }
 
 #[test]
-fn sums_follow_what_comes_and_goes() {
+fn totals_follow_incremental_updates() {
     let mut snapshot = cluster(&[json!({})]);
     let room = |snapshot: &ClusterSnapshot| snapshot.nodes().next().map(|(state, _)| state.requested.milli_cpu);
     let bound = |spec: Value| pod("p", &on("a", spec));
     snapshot.assume(Arc::new(pod("p", &requests("1", "1Gi"))), "a");
     assert_eq!(room(&snapshot), Some(1000));
     snapshot.set_pod(pod("p", &requests("1", "1Gi")));
-    assert_eq!(room(&snapshot), Some(1000), "what is assumed stays until it is bound");
+    assert_eq!(room(&snapshot), Some(1000), "an assumed pod counts until it is bound");
     snapshot.set_pod(bound(requests("500m", "1Gi")));
     assert_eq!(room(&snapshot), Some(500));
     snapshot.forget("n/p");
-    assert_eq!(room(&snapshot), Some(500), "what is bound is not forgotten");
+    assert_eq!(room(&snapshot), Some(500), "a bound pod cannot be forgotten");
     snapshot.remove_node("a");
     assert!(snapshot.is_empty() && snapshot.holds("n/p"));
     snapshot.set_node(Node { name: "a".into(), ..Node::default() });
@@ -258,7 +258,7 @@ fn sums_follow_what_comes_and_goes() {
     assert_eq!((room(&snapshot), snapshot.holds("n/p")), (Some(0), false));
 }
 
-/// The node that becomes free for a pod of this priority, and who goes from it.
+/// Returns the node and the victims that preemption selects for a pod of this priority.
 fn preempted(nodes: &[Value], bound: &[(&str, i32, Value)], priority: i32, spec: &Value, budget: &Value) -> String {
     let mut snapshot = cluster(nodes);
     for (at, (node, priority, spec)) in bound.iter().enumerate() {
@@ -283,7 +283,7 @@ fn preempted(nodes: &[Value], bound: &[(&str, i32, Value)], priority: i32, spec:
 }
 
 #[test]
-fn less_important_pods_make_room_where_least_is_lost() {
+fn preemption_minimizes_harm() {
     let check = |bound: &[(&str, i32, Value)], priority: i32, spec: &Value, budget: &Value, expect: &str| {
         assert_eq!(preempted(&[json!({}), json!({})], bound, priority, spec, budget), expect);
     };
@@ -305,7 +305,7 @@ fn less_important_pods_make_room_where_least_is_lost() {
 }
 
 #[test]
-fn a_node_from_which_others_go_is_kept() {
+fn nominated_node_is_reserved() {
     let half = || requests("1", "1Gi");
     let mut snapshot = cluster(&[json!({})]);
     let urgent = |name: &str, priority: i32| {
@@ -331,8 +331,8 @@ fn a_node_from_which_others_go_is_kept() {
 }
 
 #[test]
-fn terms_reach_the_namespaces_that_they_name_or_select_and_no_others() {
-    // What a term of a pod of `m` adds, and whether it keeps that pod and one of `n` apart.
+fn terms_match_only_their_namespaces() {
+    // Each case has extra fields for the term of a pod in `m`, and whether the term separates it from a pod in `n`.
     let rows = [
         (json!({}), false),
         (json!({ "namespaces": ["m", "o"] }), false),

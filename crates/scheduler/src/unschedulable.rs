@@ -1,55 +1,55 @@
-//! Why a pod has no node, in the words of the upstream scheduler. Main type: [`Unschedulable`].
-//! Spec: what `kubectl describe pod` shows as FailedScheduling and as the message of the condition PodScheduled.
+//! Explains why a pod is unschedulable, in upstream's wording. `kubectl describe pod` shows the text in
+//! FailedScheduling Events and the PodScheduled condition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::pod::Pod;
 
-/// Says that making other pods go would change nothing on these nodes.
+/// The reason for nodes on which preemption would change nothing.
 pub(crate) const NOT_HELPFUL: &str = "Preemption is not helpful for scheduling";
 
-/// Says that no less important pods are on these nodes.
+/// The reason for nodes without lower-priority pods.
 pub(crate) const NO_VICTIMS: &str = "No preemption victims found for incoming pod";
 
-/// What claims of devices have to say about a pod without any.
+/// The DRA message for a pod without ResourceClaims.
 const NO_CLAIMS: &str = "no new claims to deallocate";
 
-/// The same, where it has some that have nothing to give back.
+/// The DRA message if no claim can be deallocated.
 const NOTHING_TO_FREE: &str = "still not schedulable";
 
-/// The same, where one gives back its devices.
+/// The DRA message if a claim is deallocated.
 const FREED: &str = "deallocation of ResourceClaim completed";
 
-/// No node will do.
+/// The error when no node is feasible.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unschedulable {
-    /// Nodes that were looked at.
+    /// The number of nodes considered.
     pub nodes: usize,
-    /// Why no node would do, whatever it is like.
+    /// A reason that applies to every node.
     pub everywhere: Option<String>,
-    /// Why they will not do, and how many of them.
+    /// The rejection reasons, each with its number of nodes.
     pub reasons: BTreeMap<String, usize>,
-    /// Whether less important pods go for it.
+    /// The outcome of preemption.
     pub preemption: Preempting,
-    /// The filters that refused: what may change so that the pod is worth another try.
+    /// The filters that rejected nodes. They determine which changes warrant a retry.
     pub refused_by: BTreeSet<&'static str>,
-    /// The pod claims devices, and got as far as to look for them.
+    /// Whether the pod has ResourceClaims and reached the filter stage.
     pub claims_devices: bool,
-    /// A claim that is to give back its devices, since no node that would do reaches them: namespace and name.
+    /// The namespace and name of a claim to deallocate, because no otherwise feasible node can access its devices.
     pub to_free: Option<String>,
 }
 
-/// What comes of making less important pods go.
+/// The outcome of preemption.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Preempting {
-    /// The pod does not want it.
+    /// The pod's `preemptionPolicy` is `Never`.
     Never,
-    /// It helps on no node: why, and on how many.
+    /// Preemption helps on no node. Holds the reasons, each with its number of nodes.
     Helpless(BTreeMap<String, usize>),
-    /// Some are going already.
+    /// Earlier victims are still terminating.
     Waits,
-    /// Some are told to go.
+    /// Victims were selected.
     Done,
 }
 
@@ -66,12 +66,12 @@ impl Preempting {
 }
 
 impl Unschedulable {
-    /// Refuses all nodes of a cluster that has none.
+    /// Returns the error for a cluster without nodes.
     pub(crate) fn no_nodes() -> Self {
         Self::default()
     }
 
-    /// Refuses all nodes for what the pod itself lacks.
+    /// Rejects all nodes because of a problem with the pod itself.
     pub(crate) fn everywhere(nodes: usize, pod: &Pod, filter: &'static str, why: String) -> Self {
         let preemption = Preempting::of(pod, BTreeMap::from([(NOT_HELPFUL.to_owned(), nodes)]));
         Self { nodes, everywhere: Some(why), preemption, refused_by: BTreeSet::from([filter]), ..Self::default() }
@@ -101,7 +101,7 @@ impl fmt::Display for Unschedulable {
     }
 }
 
-/// `1 Insufficient cpu, 2 Insufficient memory`; sorted as text, so that 10 comes before 2.
+/// Formats reasons as `1 Insufficient cpu, 2 Insufficient memory`. They are sorted as text, so 10 comes before 2.
 fn counted(reasons: &BTreeMap<String, usize>) -> String {
     let mut counted: Vec<String> = reasons.iter().map(|(reason, count)| format!("{count} {reason}")).collect();
     counted.sort_unstable();

@@ -1,4 +1,4 @@
-//! Nodes, namespaces and what bounds them.
+//! Metrics of nodes, namespaces, quotas, limit ranges, disruption budgets, ConfigMaps and Secrets.
 
 use api::{
     kinds::{

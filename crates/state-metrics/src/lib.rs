@@ -1,7 +1,9 @@
-//! Figures of what objects say, by the names, labels and values of kube-state-metrics, so that public dashboards and rules find them. Main
-//! items: [`KINDS`], the table of all, and [`Objects::tell`]. Pure. Spec: <https://github.com/kubernetes/kube-state-metrics/tree/main/docs/metrics>.
+//! Object state metrics with the names, labels and values of kube-state-metrics, so that existing dashboards and rules
+//! work. [`KINDS`] lists them, and [`KindMetrics::collect`] computes them. See
+//! <https://github.com/kubernetes/kube-state-metrics/tree/main/docs/metrics>.
 //!
-//! Left out: annotations, what is off there unless somebody asks, and when a CronJob runs next. All labels of an object are told.
+//! Annotation metrics, metrics that upstream disables by default, and a CronJob's next schedule time are omitted. All
+//! of an object's labels are exported.
 
 mod cluster;
 mod network;
@@ -15,20 +17,20 @@ use serde_json::Value;
 
 use read::Read;
 
-/// A kind of objects and the figures of each.
+/// The metrics of one kind.
 #[derive(Debug)]
 pub struct Objects {
-    /// Which.
+    /// The kind.
     pub kind: &'static Kind,
-    /// Labels that all its figures have, and where their values are.
+    /// The labels on all of its metrics, each with the JSON pointer of its value.
     labels: &'static [(&'static str, &'static str)],
     families: &'static [&'static [Family]],
 }
 
-/// Figures of one name.
+/// A metric family.
 #[derive(Debug)]
 pub struct Family {
-    /// Its name.
+    /// The metric name.
     pub name: &'static str,
     read: Read,
 }
@@ -38,14 +40,14 @@ impl Family {
         Self { name, read }
     }
 
-    /// Whether it only grows.
+    /// Returns whether the metric is a counter.
     #[must_use]
     pub fn is_counter(&self) -> bool {
         self.name.ends_with("_total")
     }
 }
 
-/// All of them. Pods come first: nodes tell theirs.
+/// The metrics of all kinds. Pods come first, because each node records its own.
 pub const KINDS: &[Objects] = &[
     pod::PODS,
     workload::DEPLOYMENTS,
@@ -70,7 +72,7 @@ pub const KINDS: &[Objects] = &[
     network::POLICIES,
 ];
 
-/// Those of which a figure of this name tells.
+/// Returns the kind that the named metric describes.
 #[must_use]
 pub fn of(name: &str) -> Option<&'static Objects> {
     let tells = |objects: &&Objects| objects.families().any(|family| family.name == name);
@@ -78,12 +80,13 @@ pub fn of(name: &str) -> Option<&'static Objects> {
 }
 
 impl Objects {
-    /// What is told of each, in this order.
+    /// Returns the kind's metric families, in order.
     pub fn families(&self) -> impl Iterator<Item = &'static Family> {
         self.families.iter().copied().flatten()
     }
 
-    /// Gives all figures of an object to `take`: the family's place, its labels, some of which may be empty, and its value.
+    /// Calls `take` for each sample of an object, with the family's index, the labels (some may be empty) and the
+    /// value.
     pub fn tell(&self, object: &Value, mut take: impl FnMut(usize, &[(&str, &str)], f64)) {
         let text = |at: &str| object.pointer(at).and_then(Value::as_str).unwrap_or_default();
         let own: Vec<(&str, &str)> = self.labels.iter().map(|(label, at)| (*label, text(at))).collect();

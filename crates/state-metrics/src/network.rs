@@ -1,4 +1,4 @@
-//! Services, Ingresses and policies.
+//! Metrics of Services, Ingresses and NetworkPolicies.
 
 use api::kinds::{ingress::INGRESS, network_policy::NETWORK_POLICY, read::text, service::SERVICE};
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Pods and their containers.
+//! Metrics of pods and their containers.
 
 use api::{
     kinds::{pod::POD, read::text},
@@ -19,7 +19,7 @@ pub(crate) const PODS: Objects = Objects {
 
 const PHASES: &[&str] = &["Pending", "Succeeded", "Failed", "Unknown", "Running"];
 
-/// Why a pod ended, of what its status says; another is told as `Other`.
+/// The known values of `status.reason`. Any other is reported as `Other`.
 const REASONS: &[&str] =
     &["Evicted", "NodeAffinity", "NodeLost", "PreemptionByScheduler", "Shutdown", "UnexpectedAdmissionError"];
 
@@ -72,7 +72,7 @@ const OWN: &[Family] = &[
     Family::of("kube_pod_status_reason", Read::By(reason)),
 ];
 
-/// What is told of containers, and under other names of those that come first.
+/// Defines the container metrics, which init containers share under another prefix.
 macro_rules! containers {
     ($name:literal, $spec:literal, $status:literal) => {
         &[
@@ -159,21 +159,21 @@ const CONTAINERS: &[Family] = containers!("kube_pod_container", "/spec/container
 const INIT_CONTAINERS: &[Family] =
     containers!("kube_pod_init_container", "/spec/initContainers", "/status/initContainerStatuses");
 
-/// Each container with its name as a label.
+/// Calls `emit` for each container, adding its name as a label.
 fn each(pod: &Value, at: &str, take: &mut Take<'_>, tell: impl Fn(&Value, &mut Take<'_>)) {
     for one in list(pod, at) {
         tell(one, &mut |labels, value| take(&[&[("container", text(one, "/name"))], labels].concat(), value));
     }
 }
 
-/// A number of each status, where it has it.
+/// Emits a numeric field of each container status that has it.
 fn told(pod: &Value, statuses: &str, at: &str, take: &mut Take<'_>) {
     each(pod, statuses, take, |one, take| {
         one.pointer(at).and_then(number).into_iter().for_each(|value| take(&[], value))
     });
 }
 
-/// Whether each is in a state.
+/// Emits whether each container is in a state.
 fn state(pod: &Value, statuses: &str, at: &str, take: &mut Take<'_>) {
     each(pod, statuses, take, |one, take| take(&[], truth(one.pointer(at).is_some_and(|state| !state.is_null()))));
 }
@@ -236,7 +236,7 @@ fn tolerations(pod: &Value, take: &mut Take<'_>) {
     }
 }
 
-/// Volumes that are claims, also those that are made for the pod; and whether they are only read.
+/// Calls `take` for each claim volume, including ephemeral ones, with whether it is read-only.
 fn claims(pod: &Value, mut take: impl FnMut(&[(&str, &str)], bool)) {
     for one in list(pod, "/spec/volumes") {
         let name = text(one, "/name");

@@ -1,4 +1,4 @@
-//! How figures are read from objects. Main type: [`Read`].
+//! Extracts metric values from objects.
 
 use api::{
     kinds::read::text,
@@ -7,31 +7,31 @@ use api::{
 };
 use serde_json::Value;
 
-/// Takes a series: its labels beside those of its object, and its value.
+/// Receives a sample: its labels in addition to the object's, and its value.
 pub(crate) type Take<'a> = dyn FnMut(&[(&str, &str)], f64) + 'a;
 
-/// Where a family's values are.
+/// How a family's values are extracted.
 #[derive(Debug)]
 pub(crate) enum Read {
-    /// A number, a truth (1 or 0), or a time in seconds; nothing where the field is not there.
+    /// A number, a boolean (1 or 0) or a time in seconds. No sample if the field is absent.
     At(&'static str),
-    /// The same; 0 where it is not there.
+    /// Like `At`, but 0 if the field is absent.
     Count(&'static str),
-    /// 1, with the texts at these places as labels; nothing where all are empty.
+    /// The value 1, with these fields as labels. No sample if all are empty.
     Info(&'static [(&'static str, &'static str)]),
-    /// A word as a label: 1 for the one that it is, 0 for each other.
+    /// An enum field: one sample per possible value, which is 1 for the current value and 0 for the others.
     Word(&'static str, &'static str, &'static [&'static str]),
-    /// The status of one condition as the label `condition`: 1 for what it is, 0 for the others.
+    /// One condition, with its status in the label `condition`: 1 for the current status and 0 for the others.
     Condition(&'static str),
-    /// All conditions, their types under this label, and their `status`.
+    /// All conditions, with the type in this label and the status in `status`.
     Conditions(&'static str),
-    /// Since when a condition is so.
+    /// The last transition time of a condition that has this status.
     Since(&'static str, &'static str),
-    /// Anything else.
+    /// A custom function.
     By(fn(&Value, &mut Take<'_>)),
 }
 
-/// What a condition may be, and as which label.
+/// The condition statuses and their label values.
 const STATUSES: [(&str, &str); 3] = [("True", "true"), ("False", "false"), ("Unknown", "unknown")];
 
 impl Read {
@@ -75,7 +75,7 @@ pub(crate) fn truth(is: bool) -> f64 {
     f64::from(u8::from(is))
 }
 
-/// A number, a truth, a time or a quantity.
+/// Converts a number, boolean, time or quantity.
 pub(crate) fn number(value: &Value) -> Option<f64> {
     match value {
         Value::Number(number) => number.as_f64(),
@@ -85,7 +85,7 @@ pub(crate) fn number(value: &Value) -> Option<f64> {
     }
 }
 
-/// A quantity in whole units.
+/// Converts a quantity to base units.
 pub(crate) fn amount(value: &Value) -> Option<f64> {
     Quantity::from_json(value).ok().map(|amount| amount.nanos() as f64 / 1e9)
 }
@@ -98,7 +98,7 @@ fn shown(value: &Value) -> String {
     }
 }
 
-/// The entries of a list.
+/// Returns the items of a list.
 pub(crate) fn list<'a>(object: &'a Value, at: &str) -> impl Iterator<Item = &'a Value> {
     object.pointer(at).and_then(Value::as_array).into_iter().flatten()
 }
@@ -107,12 +107,12 @@ pub(crate) fn conditions(object: &Value) -> impl Iterator<Item = &Value> {
     list(object, "/status/conditions")
 }
 
-/// Each status that a condition may have, and whether it has it.
+/// Calls `take` for each possible status, with whether the condition has it.
 pub(crate) fn statuses(condition: &Value, mut take: impl FnMut(&str, f64)) {
     STATUSES.iter().for_each(|(is, label)| take(label, truth(text(condition, "/status") == *is)));
 }
 
-/// Who owns it: a series for each, or one without a name.
+/// Emits one sample per owner, or one with empty labels if there is none.
 pub(crate) fn owners(object: &Value, take: &mut Take<'_>) {
     let owners = meta::owner_references(object);
     if owners.is_empty() {
@@ -129,11 +129,11 @@ pub(crate) fn owners(object: &Value, take: &mut Take<'_>) {
     }
 }
 
-/// Its labels, by names that Prometheus takes.
+/// Emits the object's labels with sanitized names.
 pub(crate) fn labels(object: &Value, take: &mut Take<'_>) {
     let mut all: Vec<(String, &str)> = meta::labels(object).map(|(key, value)| (label(key), value)).collect();
     all.sort();
-    // Two that differ only in what Prometheus does not take would be one.
+    // Sanitizing can make two names equal.
     all.dedup_by(|one, other| one.0 == other.0);
     let all: Vec<(&str, &str)> = all.iter().map(|(name, value)| (name.as_str(), *value)).collect();
     if !all.is_empty() {
@@ -144,7 +144,7 @@ pub(crate) fn labels(object: &Value, take: &mut Take<'_>) {
 fn label(key: &str) -> String {
     let (mut name, mut before) = ("label_".to_owned(), '_');
     for one in plain(key).chars() {
-        // `appName` is `app_name`.
+        // `appName` becomes `app_name`.
         if one.is_ascii_uppercase() && (before.is_ascii_lowercase() || before.is_ascii_digit()) {
             name.push('_');
         }
@@ -154,12 +154,12 @@ fn label(key: &str) -> String {
     name
 }
 
-/// An underscore for each character that Prometheus does not take in a name.
+/// Replaces the characters that Prometheus does not allow in a name with underscores.
 pub(crate) fn plain(key: &str) -> String {
     key.chars().map(|one| if one.is_ascii_alphanumeric() || one == '_' { one } else { '_' }).collect()
 }
 
-/// Amounts of resources, by `resource` and `unit`, after these labels.
+/// Emits resource quantities with `labels` plus `resource` and `unit`.
 pub(crate) fn resources(all: Option<&Value>, labels: &[(&str, &str)], take: &mut Take<'_>) {
     for (name, value) in all.and_then(Value::as_object).into_iter().flatten() {
         let is_size = ["memory", "storage", "ephemeral-storage"].contains(&name.as_str())

@@ -1,4 +1,4 @@
-//! Volumes, claims and their classes.
+//! Metrics of PersistentVolumes, claims and StorageClasses.
 
 use api::kinds::{
     persistent_volume::PERSISTENT_VOLUME, persistent_volume_claim::PERSISTENT_VOLUME_CLAIM,

@@ -1,4 +1,4 @@
-//! What objects tell, as Prometheus reads it.
+//! Tests of the samples produced for each kind.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{KINDS, of};
 
-/// All series of an object whose names have this in them.
+/// Checks the samples of an object that contain `names`.
 fn check(plural: &str, object: Value, names: &str, expect: &[&str]) {
     let objects = KINDS.iter().find(|objects| objects.kind.plural == plural).expect("a kind");
     let families: Vec<_> = objects.families().collect();
@@ -45,7 +45,7 @@ fn pod() -> Value {
 }
 
 #[test]
-fn pods_are_told_as_dashboards_ask() {
+fn pod_metrics_match_kube_state_metrics() {
     let is = |names: &str, expect: &[&str]| check("pods", pod(), names, expect);
     is(
         "pod_info",
@@ -88,7 +88,7 @@ fn pods_are_told_as_dashboards_ask() {
 }
 
 #[test]
-fn others_are_told_as_dashboards_ask() {
+fn other_kinds_match_kube_state_metrics() {
     let meta = json!({ "name": "a", "namespace": "n", "generation": 2, "creationTimestamp": "1970-01-01T00:01:00Z" });
     let deployment = json!({
         "metadata": meta, "spec": { "replicas": 5, "strategy": { "rollingUpdate": { "maxSurge": "25%", "maxUnavailable": "25%" } } },
@@ -140,7 +140,7 @@ fn others_are_told_as_dashboards_ask() {
 }
 
 #[test]
-fn nodes_and_quotas_are_told_as_dashboards_ask() {
+fn node_and_quota_metrics_match_kube_state_metrics() {
     let meta = json!({ "name": "a", "namespace": "n" });
     let node = json!({
         "metadata": { "name": "n1", "labels": { "node-role.kubernetes.io/worker": "" } },
@@ -168,7 +168,7 @@ fn nodes_and_quotas_are_told_as_dashboards_ask() {
 }
 
 #[test]
-fn each_name_is_told_of_one_kind() {
+fn each_metric_belongs_to_one_kind() {
     let names: Vec<&str> = KINDS.iter().flat_map(|objects| objects.families().map(|family| family.name)).collect();
     assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
     assert_eq!(of("kube_pod_info").map(|objects| objects.kind.plural), Some("pods"));

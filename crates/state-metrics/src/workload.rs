@@ -1,4 +1,4 @@
-//! What makes pods: Deployments, ReplicaSets, StatefulSets, DaemonSets, Jobs, CronJobs; and autoscalers.
+//! Metrics of Deployments, ReplicaSets, StatefulSets, DaemonSets, Jobs, CronJobs and HorizontalPodAutoscalers.
 
 use api::kinds::{
     cron_job::CRON_JOB, daemon_set::DAEMON_SET, deployment::DEPLOYMENT,
@@ -12,7 +12,7 @@ use crate::{
     read::{Read, Take, amount, conditions, labels, list, number, owners, statuses, truth},
 };
 
-/// Reasons of a Deployment's conditions; another is told as `unknown`.
+/// The known reasons of Deployment conditions. Any other is reported as `unknown`.
 const DEPLOYMENT_REASONS: &[&str] = &[
     "MinimumReplicasAvailable",
     "MinimumReplicasUnavailable",
@@ -229,7 +229,7 @@ pub(crate) const AUTOSCALERS: Objects = Objects {
     ]],
 };
 
-/// A number of pods, or a part of those that are wanted.
+/// Emits a pod count that is given as a number or as a percentage of the desired replicas.
 fn share(one: &Value, at: &str, round: fn(f64) -> f64, take: &mut Take<'_>) {
     let (Some(share), Some(all)) = (one.pointer(at), one.pointer("/spec/replicas").and_then(Value::as_f64)) else {
         return;
@@ -238,7 +238,7 @@ fn share(one: &Value, at: &str, round: fn(f64) -> f64, take: &mut Take<'_>) {
     share.as_f64().or_else(part).into_iter().for_each(|value| take(&[], value));
 }
 
-/// How many pods of a Job failed; once it has failed as a whole: why.
+/// Emits a Job's number of failed pods, or the reason once the Job has failed.
 fn failed(one: &Value, take: &mut Take<'_>) {
     const REASONS: &[&str] = &["BackoffLimitExceeded", "DeadlineExceeded", "Evicted"];
     let count = one.pointer("/status/failed").and_then(number).unwrap_or_default();
@@ -256,7 +256,7 @@ fn failed(one: &Value, take: &mut Take<'_>) {
     }
 }
 
-/// A metric that an autoscaler goes by. Its source lies under the name of its type.
+/// Emits an autoscaler's metric. Its source is in the field named after its type.
 fn target(metric: &Value, of: &str, take: &mut Take<'_>) {
     let kind = text(metric, "/type");
     let source = kind.get(..1).map(|first| first.to_lowercase() + &kind[1..]).and_then(|name| metric.get(name));

@@ -1,14 +1,14 @@
-//! How fast the state machine is on this machine: writes with a view and watchers each, and a joined LIST.
-//! Run with `cargo run --profile fast -p store --example throughput`.
+//! Benchmarks the state machine: writes with a view and watchers, and a LIST. Run it with `cargo run --profile fast -p
+//! store --example throughput`.
 
 use std::{sync::Arc, time::Instant};
 
 use store::{Body, Command, Entry, Hub, Op, Pairs, RequestId, Revision, Scope, State};
 
-/// Records, each of about the size of a small pod.
+/// Number of records, each about the size of a small pod.
 const RECORDS: u64 = 5_000;
 
-/// Changes of them.
+/// Number of writes.
 const WRITES: u64 = 100_000;
 
 fn put(n: u64) -> Command {
@@ -36,7 +36,7 @@ fn main() {
     println!("write: {each:?} each, with {} watchers", watches.len());
 
     let (view, start) = (state.view(), Instant::now());
-    let past = view.as_of(view.compacted(), state.window()).expect("the past is older");
+    let past = view.as_of(view.compacted(), state.window()).expect("the revision is not newer than the view");
     println!("rolled back: {:?} for {} events, {} records", start.elapsed(), state.window().events(), past.len());
 
     let start = Instant::now();

@@ -1,40 +1,40 @@
-//! The one place that knows how wire types become bytes: a version byte, then bincode.
+//! Encodes wire types as a version byte followed by bincode.
 
 use serde::{Serialize, de::DeserializeOwned};
 
-/// Bytes a decoder may claim while it reads one message: the largest message (see [`crate::wire`]), times four
-/// since small integers take fewer bytes than they claim.
+/// Bytes that the decoder may claim for one message: four times the largest message (see [`crate::wire`]), because
+/// small integers are encoded in fewer bytes than they claim.
 const CLAIM_LIMIT: usize = 128 << 20;
 
-/// Why bytes are no message, or a message makes no bytes.
+/// An error while encoding or decoding a message.
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
-    /// Past the bound of its kind.
+    /// The message exceeds the size limit for its type.
     #[error("message of {size} bytes, more than {limit}")]
     TooLarge {
-        /// What it has.
+        /// The actual size.
         size: usize,
-        /// What is allowed.
+        /// The size limit.
         limit: usize,
     },
-    /// No bytes at all.
+    /// The input is empty.
     #[error("message is empty")]
     Empty,
-    /// Made by a newer binary, or not a message.
-    #[error("message has version {0}, this binary knows {1}")]
+    /// The message is from a newer release, or is not a message.
+    #[error("message has version {0}, this binary supports {1}")]
     Version(u8, u8),
-    /// Not what the version says.
+    /// The bytes are invalid for their version.
     #[error("message is malformed")]
     Malformed(#[source] bincode::error::DecodeError),
-    /// A whole message, then more.
+    /// There are trailing bytes after the message.
     #[error("message has {0} bytes too many")]
     Trailing(usize),
-    /// A value that has no encoding.
+    /// The value cannot be serialized.
     #[error("message cannot be encoded")]
     Encode(#[source] bincode::error::EncodeError),
 }
 
-/// Version byte and content, at most `limit` bytes.
+/// Encodes a value with its version byte, in at most `limit` bytes.
 pub(crate) fn encode<T: Serialize>(version: u8, limit: usize, value: &T) -> Result<Vec<u8>, CodecError> {
     let mut out = vec![version];
     let config = bincode::config::standard();
@@ -45,7 +45,7 @@ pub(crate) fn encode<T: Serialize>(version: u8, limit: usize, value: &T) -> Resu
     }
 }
 
-/// The whole of `bytes` as one message of this version.
+/// Decodes all of `bytes` as one message of this version.
 pub(crate) fn decode<T: DeserializeOwned>(version: u8, limit: usize, bytes: &[u8]) -> Result<T, CodecError> {
     if bytes.len() > limit {
         return Err(CodecError::TooLarge { size: bytes.len(), limit });

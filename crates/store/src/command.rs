@@ -1,4 +1,5 @@
-//! The one way to change the store: a small transaction, all or nothing. **Fixed early**: stored in the log.
+//! Commands: small atomic transactions, and the only way to change the store. They are stored in the Raft log, so their
+//! format must stay stable.
 
 use std::sync::Arc;
 
@@ -6,44 +7,45 @@ use serde::{Deserialize, Serialize};
 
 use crate::record::{Body, Key, Pairs, Revision};
 
-/// Names one intent of one proposer, so that a retry after an unknown outcome is applied once.
+/// Identifies one request, so that a retry after an unknown outcome is applied only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RequestId(pub u128);
 
-/// Guards, then operations; refused as a whole by the first guard, claim or ceiling that does not hold.
+/// Preconditions followed by operations. The first failing precondition, claim or counter limit rejects the whole
+/// command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
-    /// Applied at most once within the window of remembered requests.
+    /// A request is applied at most once while its outcome is remembered.
     pub request: RequestId,
-    /// Conditions on the state as it is before the operations.
+    /// Preconditions on the state before the operations.
     pub guards: Vec<Guard>,
-    /// Changes, in order; a later one sees the earlier.
+    /// The changes, in order. Each sees the effects of the earlier ones.
     pub ops: Vec<Op>,
 }
 
-/// A condition that must hold for a [`Command`] to be applied.
+/// A precondition of a [`Command`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Guard {
-    /// The record is there, unchanged since this revision.
+    /// The record exists and was last modified at this revision.
     Unchanged(Key, Revision),
-    /// No record is there.
+    /// The record does not exist.
     Absent(Key),
-    /// A record is there, at whatever revision.
+    /// The record exists, at any revision.
     Present(Key),
-    /// No record's key starts with this prefix (an empty namespace, say).
+    /// No record's key starts with this prefix, for example because a namespace is empty.
     NoneUnder(Key),
-    /// The flag has this value; an unset flag is the empty string.
+    /// The flag has this value. An unset flag is the empty string.
     Flag(Key, Arc<str>),
-    /// The entry was proposed in this leadership term: fences writes of a deposed leader's deciders.
+    /// The entry was proposed in this Raft term. Fences off writes by a deposed leader's controllers.
     Term(u64),
 }
 
-/// One change.
+/// One change to the store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Op {
-    /// Writes a document; equal content is no change and makes no revision.
+    /// Writes a document. Writing identical content is a no-op and creates no revision.
     Put {
-        /// Where.
+        /// The record's key.
         key: Key,
         /// The document.
         body: Body,
@@ -54,64 +56,64 @@ pub enum Op {
         /// See [`crate::Record::indexes`].
         indexes: Pairs,
     },
-    /// Removes a document; absent is no change.
+    /// Deletes a document, if it exists.
     Delete(Key),
-    /// Takes a unique name (`ip/10.43.0.5`, `nodeport/tcp/30080`) for an owner; refused while another holds it.
+    /// Claims a unique name (`ip/10.43.0.5`, `nodeport/tcp/30080`) for an owner. Rejected if another owner holds it.
     Claim {
         /// The unique name.
         name: Key,
-        /// Who holds it from now on; taking it again is no change.
+        /// The new owner. Claiming again as the same owner is a no-op.
         owner: Arc<str>,
     },
-    /// Frees a unique name if this owner holds it.
+    /// Releases a unique name if this owner holds it.
     Release {
         /// The unique name.
         name: Key,
-        /// Who must hold it.
+        /// The expected owner.
         owner: Arc<str>,
     },
-    /// Adds to a counter; refused where the sum would pass the ceiling or fall below 0.
+    /// Adds to a counter. Rejected if the sum would exceed the ceiling or fall below 0.
     Count {
-        /// The counter.
+        /// The counter's name.
         name: Key,
-        /// What to add.
+        /// The amount to add.
         delta: i64,
-        /// The largest sum allowed, if bounded.
+        /// The maximum sum, if any.
         ceiling: Option<i64>,
     },
-    /// Sets a flag; the empty string unsets it.
+    /// Sets a flag. The empty string unsets it.
     SetFlag(Key, Arc<str>),
 }
 
-/// What became of a [`Command`]; the same for a repeated request.
+/// The result of a [`Command`]. A repeated request gets the same result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// All operations are in force. The revision is the transaction's, or the state's where nothing changed.
+    /// All operations were applied.
     Applied {
-        /// See above.
+        /// The transaction's revision, or the current revision if nothing changed.
         revision: Revision,
     },
-    /// Nothing changed.
+    /// The command was rejected and changed nothing.
     Refused(Refusal),
 }
 
-/// Why a [`Command`] changed nothing.
+/// The reason why a [`Command`] was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// The guard at this place in [`Command::guards`] does not hold.
+    /// The precondition at this index of [`Command::guards`] failed.
     Guard(usize),
     /// The claim is held by another owner.
     Claimed {
-        /// The claim.
+        /// The claimed name.
         name: Key,
-        /// Its holder.
+        /// The current owner.
         holder: Arc<str>,
     },
-    /// The counter would leave its bounds.
+    /// The counter would go out of bounds.
     Ceiling {
-        /// The counter.
+        /// The counter's name.
         name: Key,
-        /// Its present value.
+        /// Its current value.
         value: i64,
     },
 }

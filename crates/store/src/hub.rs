@@ -1,9 +1,10 @@
-//! Fan-out of committed transactions to watchers. Main type: [`Hub`].
+//! Fans out committed transactions to watchers.
 //!
-//! A transaction costs what it changed times who asked for it, never the number of all watchers: it is dispatched
-//! through `topics`. Each watcher has a small buffer (`subscription`); one that overflows reads on from the window, and
-//! then from the `overflow` of its collection, and is ended only if both have dropped its events.
-//! No runtime is assumed: a watch is a plain stream.
+//! A transaction is dispatched through `topics`, so its cost depends on the interested watchers, not on their total
+//! number. Each watcher has a small buffer (`subscription`). If that overflows, the watcher continues from the window
+//! and from its collection's `overflow`, and is ended only if both have dropped its events.
+//!
+//! A watch is a plain stream and needs no async runtime.
 
 mod overflow;
 mod part;
@@ -22,13 +23,13 @@ use subscription::Subscription;
 use topics::Topics;
 use watcher::Watcher;
 
-/// Passes committed transactions on to watchers. Clones share everything.
+/// Delivers committed transactions to watchers. Clones share the same hub.
 #[derive(Clone, Debug, Default)]
 pub struct Hub(Arc<Mutex<Inner>>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Equal to the state's, kept apart so that watchers never hold up `apply`.
+    /// A copy of the state's window, so that watchers never block `apply`.
     window: Window,
     overflow: Overflow,
     newest: Revision,
@@ -38,7 +39,7 @@ struct Inner {
 }
 
 impl Hub {
-    /// A hub whose watches start within the state's window.
+    /// Creates a hub whose watches can start within the state's window.
     #[must_use]
     pub fn new(state: &State) -> Self {
         let hub = Self::default();
@@ -46,8 +47,7 @@ impl Hub {
         hub
     }
 
-    /// Passes on what one transaction changed; to be called in the order of application, and before a view with its
-    /// revision can be read.
+    /// Publishes one transaction's events. Call it in apply order, and before a view with that revision is readable.
     pub fn publish(&self, batch: &Batch) {
         let Some(first) = batch.first() else { return };
         let wakers = {
@@ -61,8 +61,8 @@ impl Hub {
         wakers.into_iter().for_each(std::task::Waker::wake);
     }
 
-    /// Takes the window of a state that was restored from a snapshot. Watches go on where that window reaches back
-    /// to what they have seen, and end as [`WatchError::Lagged`] otherwise.
+    /// Adopts the window of a state restored from a snapshot. A watch continues if that window reaches back to its
+    /// position, and ends with [`WatchError::Lagged`] otherwise.
     pub fn reset(&self, state: &State) {
         let wakers: Vec<_> = {
             let inner = &mut *self.0.lock();
@@ -75,10 +75,11 @@ impl Hub {
         wakers.into_iter().for_each(std::task::Waker::wake);
     }
 
-    /// Events after `after` within `scope`: in order, none missed, none twice, one batch per transaction.
+    /// Watches events in `scope` after revision `after`. They arrive in order and exactly once, in one batch per
+    /// transaction.
     ///
     /// # Errors
-    /// [`WatchError::Compacted`] if events of the scope after `after` may have been dropped.
+    /// Returns [`WatchError::Compacted`] if some of those events may have been dropped.
     pub fn watch(&self, scope: Scope, after: Revision) -> Result<Watch, WatchError> {
         let inner = &mut *self.0.lock();
         if after < inner.compacted && inner.overflow.after(&scope.prefix, after).is_none() {
@@ -90,8 +91,8 @@ impl Hub {
         Ok(Watcher::new(self.clone(), subscription).boxed())
     }
 
-    /// A view that can be read, rolled back to an earlier revision as [`View::as_of`] does; `None` where the window
-    /// no longer reaches back to it.
+    /// Rolls a view back to an earlier revision, like [`View::as_of`]. Returns `None` if the window no longer reaches
+    /// back that far.
     #[must_use]
     pub fn as_of(&self, view: &View, revision: Revision) -> Option<View> {
         if revision == view.revision() {
@@ -104,7 +105,7 @@ impl Hub {
         view.as_of(revision, &window)
     }
 
-    /// Ends all watches, after what they have buffered, with [`WatchError::Disconnected`]; new ones may start.
+    /// Ends all watches with [`WatchError::Disconnected`] after their buffered events. New watches can still start.
     pub fn disconnect_all(&self) {
         let topics = std::mem::take(&mut self.0.lock().topics);
         let wakers: Vec<_> =
@@ -112,7 +113,7 @@ impl Hub {
         wakers.into_iter().for_each(std::task::Waker::wake);
     }
 
-    /// Watches open.
+    /// Returns the number of open watches.
     #[must_use]
     pub fn watchers(&self) -> usize {
         self.0.lock().topics.subscriptions().count()

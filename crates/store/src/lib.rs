@@ -1,8 +1,7 @@
-//! What is true: a replicated map of opaque records, changed only by [`State::apply`].
+//! The replicated state: a map of opaque records that only [`State::apply`] changes.
 //!
-//! Knows no Kubernetes: keys are strings, bodies are bytes, selectors are pairs. It reads no clock, draws no
-//! random number and does no I/O, so two nodes (and two binary versions) that apply the same commands hold the
-//! same state.
+//! It knows nothing about Kubernetes: keys are strings, bodies are bytes, and selectors are pairs. It uses no clock,
+//! randomness or I/O, so any two nodes or releases that apply the same commands hold the same state.
 
 mod codec;
 pub mod command;

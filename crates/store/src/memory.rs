@@ -1,5 +1,5 @@
-//! The store in one process, without agreement or disk: for tests of what is built on [`Storage`], and for `dev`
-//! tools. Main type: [`MemoryStorage`]. It has no clock, so it answers at once what a replicated store waits for.
+//! A single-process [`Storage`] without Raft or a disk, for tests and `dev` tools. It has no clock, so it fails
+//! immediately where a replicated store would wait.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,31 +11,31 @@ use crate::{
     WriteError,
 };
 
-/// Term of the only leader there is.
+/// The only term.
 const TERM: u64 = 1;
 
-/// A [`Storage`] of one process. Clones share everything.
+/// An in-memory [`Storage`]. Clones share the same store.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryStorage(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
     state: Mutex<State>,
-    /// Newest published view; apart from the state, so that readers never wait for a write.
+    /// The latest published view. It is separate from the state, so that readers never wait for a write.
     view: RwLock<View>,
     hub: Hub,
     cut_off: Mutex<Option<Duration>>,
 }
 
 impl MemoryStorage {
-    /// Serves a state, restored from a snapshot perhaps.
+    /// Creates a storage from a state, such as one restored from a snapshot.
     #[must_use]
     pub fn new(state: State) -> Self {
         let (view, hub) = (state.view(), Hub::new(&state));
         Self(Arc::new(Inner { state: Mutex::new(state), view: RwLock::new(view), hub, cut_off: Mutex::default() }))
     }
 
-    /// Applies a command now.
+    /// Applies a command immediately.
     pub fn apply(&self, command: &Command) -> Outcome {
         let mut state = self.0.state.lock();
         let entry = Entry { index: state.applied().index + 1, term: TERM };
@@ -45,14 +45,14 @@ impl MemoryStorage {
         applied.outcome
     }
 
-    /// The newest state.
+    /// Returns the latest state.
     #[must_use]
     pub fn view(&self) -> View {
         self.0.view.read().clone()
     }
 
-    /// Behaves as a node that has lost its quorum for so long (`None`: has it again): fresh reads and proposals
-    /// fail, stale reads work, watches go on.
+    /// Simulates a quorum loss of the given duration, or ends it with `None`. Linearizable reads and proposals fail,
+    /// while stale reads and watches keep working.
     pub fn cut_off(&self, since: Option<Duration>) {
         *self.0.cut_off.lock() = since;
     }
@@ -108,12 +108,12 @@ mod tests {
     use crate::suite;
 
     #[test]
-    fn behaves_as_every_storage() {
+    fn passes_storage_suite() {
         block_on(suite::run(|| async { MemoryStorage::default() }));
     }
 
     #[test]
-    fn refuses_fresh_reads_and_writes_while_cut_off() {
+    fn rejects_linearizable_reads_and_writes_without_quorum() {
         let storage = MemoryStorage::default();
         storage.cut_off(Some(Duration::from_secs(3)));
         let no_quorum = ReadError::NoQuorum(Duration::from_secs(3));
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn tells_what_revision_it_has_not_reached() {
+    fn reports_unreached_revision() {
         let (wanted, newest) = (Revision(1), Revision(0));
         let read = block_on(MemoryStorage::default().read(Freshness::AtLeast(wanted)));
         assert_eq!(read, Err(ReadError::Ahead { wanted, newest }));

@@ -1,4 +1,4 @@
-//! Remembers what was looked at lately, within bounds. Main type: [`Recent`].
+//! A size-bounded cache of recently used values.
 
 use std::{
     borrow::Borrow,
@@ -7,28 +7,30 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Values that were made at some cost, each with a size of the caller's measure. What was not looked at since the last turn goes with
-/// the next. A turn comes when the room is used up, and with the first look or call of [`Recent::pass`] after a while.
+/// A two-generation cache of values that are expensive to compute, with sizes in the caller's unit.
+///
+/// Each rotation drops the values that were not used since the previous one. A rotation happens when the capacity is
+/// used up, and on the first lookup or [`RecentCache::expire`] after the rotation interval.
 #[derive(Debug)]
 pub struct Recent<K, V> {
     room: usize,
     turn: Duration,
     turned: Option<Instant>,
-    /// Looked at since the last turn, and how much of the room that takes.
+    /// Values used since the last rotation. `used` is their total size.
     new: HashMap<K, (V, usize)>,
     used: usize,
-    /// Not looked at since.
+    /// Values not used since the last rotation.
     old: HashMap<K, (V, usize)>,
 }
 
 impl<K: Hash + Eq, V: Clone> Recent<K, V> {
-    /// With this much room for what was looked at since the last turn, and as much for what was before.
+    /// Creates a cache with `capacity` for each of its two generations.
     #[must_use]
     pub fn new(room: usize, turn: Duration) -> Self {
         Self { room, turn, turned: None, new: HashMap::new(), used: 0, old: HashMap::new() }
     }
 
-    /// What is remembered under this key.
+    /// Returns the cached value for a key.
     pub fn get<Q: Hash + Eq + ?Sized>(&mut self, now: Instant, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
@@ -42,7 +44,7 @@ impl<K: Hash + Eq, V: Clone> Recent<K, V> {
         Some(value)
     }
 
-    /// Remembers a value in place of the one before.
+    /// Inserts or replaces a value.
     pub fn put(&mut self, key: K, value: V, size: usize) {
         self.used -= self.new.remove(&key).map_or(0, |(_, before)| before);
         if self.used + size > self.room {
@@ -52,7 +54,7 @@ impl<K: Hash + Eq, V: Clone> Recent<K, V> {
         self.new.insert(key, (value, size));
     }
 
-    /// Lets time pass: to be called now and then where nobody may look for long.
+    /// Rotates if the interval has passed. Call it periodically if lookups are rare.
     pub fn pass(&mut self, now: Instant) {
         if self.turned.is_none_or(|at| now.saturating_duration_since(at) >= self.turn) {
             self.turn();
@@ -70,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_looked_at_stays_and_what_is_not_goes() {
+    fn keeps_used_values_and_drops_unused() {
         let (mut recent, turn, mut now) =
             (Recent::new(10, Duration::from_secs(1)), Duration::from_secs(1), Instant::now());
         recent.pass(now);
@@ -82,12 +84,12 @@ mod tests {
             assert_eq!(recent.get(now, "a"), Some(1));
             assert_eq!(recent.get(now, "a"), Some(1), "no time has passed");
         }
-        assert_eq!(recent.get(now, "b"), None, "nobody looked at it for two turns");
+        assert_eq!(recent.get(now, "b"), None, "it was unused for two rotations");
         recent.put("c", 4, 8);
         assert_eq!(
             (recent.get(now, "c"), recent.get(now, "a")),
             (Some(4), Some(1)),
-            "there was no room, and both were looked at"
+            "the cache was full, and both were used"
         );
         ["d", "e", "f"].into_iter().for_each(|key| recent.put(key, 5, 10));
         assert_eq!(["a", "c", "f"].map(|key| recent.get(now, key)), [None, None, Some(5)]);

@@ -1,64 +1,64 @@
-//! Records and events: what is stored, and what a change tells its watchers.
+//! Stored records and the events that describe their changes.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// A point in the store's history; rises by one with each transaction that changes something. 0 is "before all".
+/// A point in the store's history. It increases by one with each transaction that changes something, and starts at 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Revision(pub u64);
 
-/// Name of a record: segments joined by `/`, ordered bytewise, so that a prefix is a range.
+/// A record's key: segments joined by `/`. Keys are ordered bytewise, so a prefix is a range.
 pub type Key = Arc<str>;
 
-/// Small sorted set of name and value, as labels are.
+/// A small sorted set of name-value pairs, such as labels.
 pub type Pairs = Vec<(Arc<str>, Arc<str>)>;
 
-/// A document in two parts, between which a reader splices the revision.
+/// A document split in two parts, between which a reader inserts the revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Body {
-    /// Bytes up to the revision's digits.
+    /// The bytes before the revision.
     pub head: Bytes,
-    /// Bytes after them.
+    /// The bytes after the revision.
     pub tail: Bytes,
 }
 
-/// One stored document, at one revision. Shared, never changed.
+/// One stored document at one revision. Immutable and shared.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// Where it is stored.
+    /// The record's key.
     pub key: Key,
     /// The document.
     pub body: Body,
-    /// Pairs that label selectors see.
+    /// Pairs for label selectors.
     pub labels: Pairs,
-    /// Pairs that field selectors see.
+    /// Pairs for field selectors.
     pub fields: Pairs,
-    /// Pairs under which [`crate::State`] finds it, and by which watches are dispatched.
+    /// Pairs by which [`crate::State`] indexes the record and watches are dispatched.
     pub indexes: Pairs,
-    /// Revision that created it.
+    /// The revision that created the record.
     pub created: Revision,
-    /// Revision of this content: the object's `resourceVersion`.
+    /// The revision of the last change, which is the object's `resourceVersion`.
     pub modified: Revision,
 }
 
-/// One change of one key. `old` and `new` differ; at least one is present.
+/// One change of one key. `old` and `new` differ, and at least one is present.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     /// The transaction's revision, which all its events share.
     pub revision: Revision,
-    /// What it was.
+    /// The previous record, or `None` if it was created.
     pub old: Option<Arc<Record>>,
-    /// What it is now; `None` says deleted.
+    /// The new record, or `None` if it was deleted.
     pub new: Option<Arc<Record>>,
 }
 
-/// Digits of the largest revision.
+/// Decimal digits of the largest revision.
 const REVISION_DIGITS: usize = 20;
 
 impl Body {
-    /// The document with the revision spliced in.
+    /// Returns the document with the revision inserted.
     #[must_use]
     pub fn render(&self, revision: Revision) -> Bytes {
         let mut out = Vec::with_capacity(self.rendered_bound());
@@ -66,7 +66,7 @@ impl Body {
         out.into()
     }
 
-    /// Appends the document with the revision spliced in.
+    /// Appends the document with the revision inserted.
     pub fn render_into(&self, revision: Revision, out: &mut Vec<u8>) {
         let mut digits = [0; REVISION_DIGITS];
         out.reserve(self.rendered_bound());
@@ -75,14 +75,14 @@ impl Body {
         out.extend_from_slice(&self.tail);
     }
 
-    /// Most bytes that rendering can give; what a LIST reserves.
+    /// Returns an upper bound of the rendered size, which a LIST uses to reserve memory.
     #[must_use]
     pub fn rendered_bound(&self) -> usize {
         self.head.len() + REVISION_DIGITS + self.tail.len()
     }
 }
 
-/// Writes a number's decimal digits at the buffer's end.
+/// Writes a number's decimal digits at the end of the buffer.
 fn decimal(mut number: u64, buffer: &mut [u8; REVISION_DIGITS]) -> &[u8] {
     let mut start = REVISION_DIGITS;
     loop {
@@ -96,13 +96,13 @@ fn decimal(mut number: u64, buffer: &mut [u8; REVISION_DIGITS]) -> &[u8] {
 }
 
 impl Record {
-    /// The document at its own revision.
+    /// Returns the document at its own revision.
     #[must_use]
     pub fn render(&self) -> Bytes {
         self.body.render(self.modified)
     }
 
-    /// Whether both say the same, at whatever revisions.
+    /// Returns whether both records have the same content, ignoring revisions.
     pub(crate) fn same_content(&self, other: &Self) -> bool {
         self.body == other.body
             && self.labels == other.labels
@@ -112,13 +112,13 @@ impl Record {
 }
 
 impl Event {
-    /// The record that a watcher is shown: the new one, or the last one of a deleted key.
+    /// Returns the record that a watcher sees: the new one, or the last one of a deleted key.
     #[must_use]
     pub fn subject(&self) -> &Arc<Record> {
         self.new.as_ref().or(self.old.as_ref()).expect("an event has an old or a new record")
     }
 
-    /// The subject at the event's revision: a deleted object's `resourceVersion` is that of its deletion.
+    /// Renders the subject at the event's revision. A deleted object's `resourceVersion` is that of its deletion.
     #[must_use]
     pub fn render(&self) -> Bytes {
         self.subject().body.render(self.revision)

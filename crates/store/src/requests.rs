@@ -1,4 +1,4 @@
-//! Outcomes of the newest requests, so that a retry is answered and not applied again. Main type: [`Requests`].
+//! Remembers the outcomes of recent requests, so that a retry is not applied twice.
 
 use std::sync::Arc;
 
@@ -6,18 +6,18 @@ use imbl::{OrdMap, Vector};
 
 use crate::{Outcome, Refusal, RequestId, Revision};
 
-/// Outcomes remembered. A proposer retries for seconds; at 3,000 writes per second this is ten of them, and it
-/// costs about 2 MB when full.
+/// Number of remembered outcomes. A proposer retries for a few seconds. This covers ten seconds at 3,000 writes per
+/// second, and takes about 2 MB.
 pub const REMEMBERED_REQUESTS: usize = 32_768;
 
-/// [`Outcome`] in 16 bytes: nearly all are the first kind.
+/// An [`Outcome`] in 16 bytes. Nearly all are `Applied`.
 #[derive(Clone, Debug, PartialEq)]
 enum Answer {
     Applied(Revision),
     Refused(Arc<Refusal>),
 }
 
-/// The newest [`REMEMBERED_REQUESTS`] outcomes, oldest out first.
+/// The latest [`REMEMBERED_REQUESTS`] outcomes. The oldest is evicted first.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Requests {
     answers: OrdMap<RequestId, Answer>,
@@ -32,7 +32,7 @@ impl Requests {
         })
     }
 
-    /// Remembers a request not seen before.
+    /// Records the outcome of a new request.
     pub(crate) fn remember(&mut self, request: RequestId, outcome: &Outcome) {
         let answer = match outcome {
             Outcome::Applied { revision } => Answer::Applied(*revision),
@@ -51,7 +51,7 @@ impl Requests {
         self.order.len()
     }
 
-    /// All, oldest first.
+    /// Iterates over all outcomes, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (RequestId, Outcome)> {
         self.order.iter().filter_map(|request| Some((*request, self.outcome(*request)?)))
     }

@@ -1,7 +1,7 @@
-//! The whole state as a stream of bounded chunks, and back. Main types: [`Snapshot`], [`Restore`].
+//! Serializes the whole state as a stream of bounded chunks, and restores it.
 //!
-//! A snapshot holds an immutable picture, so `apply` goes on while it is written. Equal states give equal bytes.
-//! Storing, checking and encrypting the chunks is `wal`'s.
+//! A snapshot is an immutable copy, so `apply` continues while it is written. Equal states produce equal bytes. The
+//! `wal` crate stores, verifies and encrypts the chunks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use crate::view::Tree;
 use crate::wire::{self, CHUNK_BYTES, Chunk, CodecError, Past, PastEvent, Start, Totals};
 use crate::{Entry, Event, Incarnation, Key, Outcome, Record, Refusal, Revision, View};
 
-/// Estimated bytes of an item's fixed parts in a chunk.
+/// Estimated fixed overhead of an item in a chunk, in bytes.
 const ITEM_OVERHEAD_BYTES: usize = 32;
 
-/// An immutable picture of a [`State`]; cheap to hold and to clone.
+/// An immutable copy of a [`State`]. Cheap to hold and to clone.
 #[derive(Clone, Debug)]
 pub struct Snapshot(State);
 
@@ -23,32 +23,32 @@ impl Snapshot {
         Self(state)
     }
 
-    /// The newest entry that it contains.
+    /// Returns the last included log entry.
     #[must_use]
     pub fn applied(&self) -> Entry {
         self.0.applied
     }
 
-    /// What it shows.
+    /// Returns a view of the snapshot.
     #[must_use]
     pub fn view(&self) -> View {
         self.0.view()
     }
 
-    /// The revision that it shows.
+    /// Returns the snapshot's revision.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.0.revision()
     }
 
-    /// Which history of the cluster it is of.
+    /// Returns the cluster incarnation.
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         self.0.incarnation()
     }
 
-    /// The same without the watch window, which can be many times larger than the objects. A node that starts from it
-    /// answers watches of earlier revisions with 410.
+    /// Drops the watch window, which can be many times larger than the objects. A node that starts from the result
+    /// rejects watches of earlier revisions with 410.
     #[must_use]
     pub fn without_window(mut self) -> Self {
         let tree = Arc::make_mut(&mut self.0.tree);
@@ -57,11 +57,12 @@ impl Snapshot {
         self
     }
 
-    /// Encoded chunks, to be given to [`Restore::push`] in this order; each at most
-    /// [`wire::CHUNK_LIMIT_BYTES`], usually about [`CHUNK_BYTES`].
+    /// Returns the encoded chunks, to be passed to [`Restore::push`] in this order. Each is at most
+    /// [`wire::CHUNK_LIMIT_BYTES`], and usually about [`CHUNK_BYTES`].
     ///
     /// # Errors
-    /// An item is [`CodecError::TooLarge`], which no command within [`wire::COMMAND_BYTES`] can have made.
+    /// Yields [`CodecError::TooLarge`] for an oversized item, which no command within [`wire::COMMAND_BYTES`] can
+    /// create.
     pub fn chunks(&self) -> impl Iterator<Item = Result<Vec<u8>, CodecError>> {
         let Tree { records, claims, counters, flags, .. } = &*self.0.tree;
         let start = [Chunk::Start(self.start())].into_iter();
@@ -115,7 +116,7 @@ impl<'a, K: Clone + 'a, V: Clone + 'a, I: Iterator<Item = (&'a K, &'a V)>> Clone
     }
 }
 
-/// Groups items until a chunk has reached its size.
+/// Groups items into chunks of about the target size.
 fn chunked<T>(
     items: impl Iterator<Item = T>,
     weight: impl Fn(&T) -> usize,
@@ -158,43 +159,43 @@ fn totals(state: &State) -> Totals {
     }
 }
 
-/// Why chunks are no snapshot.
+/// An error while restoring a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// A chunk cannot be read.
+    /// A chunk cannot be decoded.
     #[error("chunk {place} of the snapshot cannot be read")]
     Chunk {
-        /// Its place in the stream.
+        /// The chunk's index in the stream.
         place: usize,
-        /// Why.
+        /// The decoding error.
         #[source]
         source: CodecError,
     },
-    /// The chunks do not fit together.
+    /// The chunks are inconsistent.
     #[error("the snapshot is damaged: {0}")]
     Damaged(&'static str),
-    /// The stream ended before the snapshot did.
+    /// The stream ended before the last chunk.
     #[error("the snapshot is cut off after {0} chunks")]
     CutOff(usize),
 }
 
-/// Builds a state out of a snapshot's chunks.
+/// Rebuilds a state from a snapshot's chunks.
 #[derive(Debug, Default)]
 pub struct Restore {
     state: State,
     place: usize,
     ended: bool,
-    /// Newest record of each key in the window so far.
+    /// The latest record of each key in the window so far.
     known: BTreeMap<Key, Arc<Record>>,
     /// Events of the transaction that is being read.
     batch: Vec<Arc<Event>>,
 }
 
 impl Restore {
-    /// Takes the next chunk.
+    /// Adds the next chunk.
     ///
     /// # Errors
-    /// It cannot be read, or does not fit; the restore is of no use from then on.
+    /// Fails if the chunk cannot be decoded or is inconsistent. The restore is unusable afterwards.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), RestoreError> {
         let place = self.place;
         let chunk = wire::decode_chunk(bytes).map_err(|source| RestoreError::Chunk { place, source })?;
@@ -205,15 +206,15 @@ impl Restore {
                 self.start(start);
                 Ok(())
             }
-            (_, 0, _) | (_, _, Chunk::Start(_)) => Err(RestoreError::Damaged("a start elsewhere than first")),
+            (_, 0, _) | (_, _, Chunk::Start(_)) => Err(RestoreError::Damaged("the start chunk is not first")),
             (.., chunk) => self.fill(chunk),
         }
     }
 
-    /// The state, once all chunks were taken.
+    /// Returns the restored state.
     ///
     /// # Errors
-    /// [`RestoreError::CutOff`] before the last chunk.
+    /// Returns [`RestoreError::Truncated`] if the last chunk is missing.
     pub fn finish(self) -> Result<State, RestoreError> {
         if self.ended { Ok(self.state) } else { Err(RestoreError::CutOff(self.place)) }
     }
@@ -251,7 +252,7 @@ impl Restore {
         let old = resolve(old, &key, self.known.get(&key))?;
         let new = resolve(new, &key, self.state.tree.records.get(&key))?;
         if old.is_none() && new.is_none() {
-            return Err(RestoreError::Damaged("an event of nothing"));
+            return Err(RestoreError::Damaged("an event without a record"));
         }
         let previous = self.batch.last().map(|event| event.revision);
         if previous.is_some_and(|previous| previous > revision) || revision > self.state.revision() {
@@ -271,7 +272,7 @@ impl Restore {
     fn flush(&mut self) {
         let batch = std::mem::take(&mut self.batch);
         if let Some(evicted) = self.state.window.push(batch.into()) {
-            // A binary with a larger window made the snapshot.
+            // The snapshot was written by a release with a larger window.
             Arc::make_mut(&mut self.state.tree).compacted = evicted;
         }
     }
@@ -291,7 +292,7 @@ fn resolve(past: Past, key: &Key, known: Option<&Arc<Record>>) -> Result<Option<
     match past {
         Past::Nothing => Ok(None),
         Past::Inline(record) if record.key == *key => Ok(Some(record)),
-        Past::Inline(_) => Err(RestoreError::Damaged("an event of two keys")),
+        Past::Inline(_) => Err(RestoreError::Damaged("an event whose record has another key")),
         Past::Known => Ok(Some(known.ok_or(RestoreError::Damaged("an event of an unknown record"))?.clone())),
     }
 }

@@ -1,7 +1,7 @@
-//! The replicated state machine: log entries in, outcomes and events out. Main type: [`State`].
+//! The replicated state machine, which turns log entries into outcomes and events.
 //!
-//! The same entries in the same order give the same state on every machine. Durability, and the order of the
-//! entries, are `consensus`'s; readers and watchers are served from [`View`] and [`crate::Hub`].
+//! The same entries in the same order produce the same state on every machine. The `consensus` crate provides ordering
+//! and durability. Readers use a [`View`], and watchers are served by [`crate::WatchHub`].
 
 use std::sync::Arc;
 
@@ -13,30 +13,30 @@ use crate::view::{Batch, Tree};
 use crate::window::Window;
 use crate::{Command, Outcome, Revision, Snapshot, View};
 
-/// How far recover and restore move the revision: past anything the lost history can have reached, so that no
-/// client holds a revision that means something else now.
+/// How far recover and restore advance the revision: past anything that the lost history can have reached, so that no
+/// client holds a revision that now means something else.
 pub const RECOVERY_JUMP: u64 = 1_000_000_000;
 
-/// Which history of the cluster this is. Zero from the founding on; recover and restore draw a new one, so that
-/// members of the old history are refused instead of diverging silently.
+/// Identifies one history of the cluster. It is zero after bootstrap. Recover and restore pick a new one, so that
+/// members of the old history are rejected instead of silently diverging.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Incarnation(pub u128);
 
-/// Place of a command in the replicated log.
+/// A position in the Raft log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Entry {
-    /// Index in the log.
+    /// The log index.
     pub index: u64,
-    /// Leadership term in which it was proposed.
+    /// The term in which the entry was proposed.
     pub term: u64,
 }
 
-/// What applying one command gave.
+/// The result of applying one command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// The answer to its proposer.
+    /// The result for the proposer.
     pub outcome: Outcome,
-    /// What changed, for [`crate::Hub::publish`]; empty where no record did.
+    /// The events for [`crate::WatchHub::publish`]. Empty if no record changed.
     pub events: Batch,
 }
 
@@ -51,7 +51,7 @@ pub struct State {
 }
 
 impl State {
-    /// Applies one committed command; all of it or nothing. A repeated request gets its first outcome and no events.
+    /// Applies one committed command atomically. A repeated request gets its first outcome and no events.
     pub fn apply(&mut self, entry: Entry, command: &Command) -> Applied {
         self.note(entry);
         if let Some(outcome) = self.requests.outcome(command.request) {
@@ -77,7 +77,7 @@ impl State {
         Applied { outcome: Outcome::Applied { revision }, events }
     }
 
-    /// Takes note of a committed entry without a command (a new leader's blank one, a membership change).
+    /// Advances past a committed entry without a command, such as a new leader's blank entry or a membership change.
     pub fn note(&mut self, entry: Entry) {
         self.applied = entry;
         if self.tree.term != entry.term {
@@ -85,8 +85,8 @@ impl State {
         }
     }
 
-    /// Starts a new history (recover, restore): the revision moves on by `by` (see [`RECOVERY_JUMP`]), everything
-    /// before is compacted, and remembered requests are forgotten. Never part of the log: a snapshot follows.
+    /// Starts a new history for recover or restore. Advances the revision by `by` (see [`RECOVERY_JUMP`]), compacts
+    /// everything earlier, and forgets the remembered requests. This is never a log entry, so a snapshot must follow.
     pub fn jump(&mut self, by: u64, incarnation: Incarnation) {
         let tree = Arc::make_mut(&mut self.tree);
         tree.revision.0 = tree.revision.0.saturating_add(by);
@@ -96,37 +96,37 @@ impl State {
         self.requests = Requests::default();
     }
 
-    /// The newest state, for readers.
+    /// Returns a view of the latest state.
     #[must_use]
     pub fn view(&self) -> View {
         View(self.tree.clone())
     }
 
-    /// Revision of the newest transaction that changed something.
+    /// Returns the revision of the last transaction that changed something.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.tree.revision
     }
 
-    /// The newest applied entry.
+    /// Returns the last applied entry.
     #[must_use]
     pub fn applied(&self) -> Entry {
         self.applied
     }
 
-    /// Which history of the cluster this is.
+    /// Returns the cluster incarnation.
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         self.tree.incarnation
     }
 
-    /// The transactions that watches can still start from.
+    /// Returns the transactions that watches can still start from.
     #[must_use]
     pub fn window(&self) -> &Window {
         &self.window
     }
 
-    /// An immutable picture of the whole state, to write out while `apply` goes on.
+    /// Returns an immutable copy of the state, which can be written while `apply` continues.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         Snapshot::of(self.clone())

@@ -1,5 +1,5 @@
-//! The seam between the API pipeline and the replicated store: read, propose, watch.
-//! Implemented by `consensus` (replicated) and by [`crate::memory`] (one process; tests).
+//! The interface between the API server and the store: read, propose and watch. It is implemented by `consensus`, and
+//! by [`crate::memory`] for tests.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,100 +8,100 @@ use futures::stream::BoxStream;
 
 use crate::{Command, Event, Key, Outcome, Revision, View};
 
-/// How old an answer may be.
+/// How stale a read may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// At least everything acknowledged before the call (ReadIndex).
+    /// Includes everything acknowledged before the call (ReadIndex).
     Linearizable,
-    /// At least this revision; waits for it.
+    /// Includes at least this revision, waiting for it if necessary.
     AtLeast(Revision),
-    /// Whatever this node has.
+    /// Whatever this node has applied.
     Any,
 }
 
-/// Which events a watch wants.
+/// Selects the events of a watch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Scope {
-    /// Keys that start with this, which ends at a segment's end (`/`) or is one whole key.
+    /// A key prefix that ends in `/`, or one complete key.
     pub prefix: Key,
-    /// Only records that have, or had, this index pair.
+    /// If set, only records that have or had this index pair.
     pub index: Option<(Arc<str>, Arc<str>)>,
 }
 
-/// Why a read gave nothing.
+/// A failed read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// No quorum confirmed the leader in time: answer 503 with Retry-After.
+    /// No quorum confirmed the leader in time. Maps to 503 with Retry-After.
     #[error("no quorum within {0:?}")]
     NoQuorum(Duration),
-    /// The asked revision did not arrive in time: 504.
+    /// The requested revision did not arrive in time. Maps to 504.
     #[error("revision {} has not been reached, the newest is {}", wanted.0, newest.0)]
     Ahead {
-        /// The asked revision.
+        /// The requested revision.
         wanted: Revision,
-        /// What is there.
+        /// The latest revision on this node.
         newest: Revision,
     },
 }
 
-/// Why a proposal has no outcome.
+/// A proposal that has no outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
-    /// Surely not applied: no leader, or it refused. Safe to send again.
+    /// Not applied, because there is no leader or it rejected the proposal. Safe to retry.
     #[error("not accepted: {0}")]
     NotAccepted(String),
-    /// May be applied later. Send again only under the same request id.
+    /// It may still be applied. Retry only with the same request ID.
     #[error("outcome unknown: {0}")]
     Unknown(String),
-    /// Surely not applied: the disk of a quorum is full or fails.
+    /// Not applied, because the storage is full or failing.
     #[error("storage is full: {0}")]
     Full(String),
 }
 
-/// Why a watch ended or could not start.
+/// The reason why a watch ended or could not start.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WatchError {
-    /// The revision is no longer in the window: 410 Gone, list again.
+    /// The revision is no longer in the window. Maps to 410 Gone, and the client must relist.
     #[error("too old resource version: {} ({})", wanted.0, oldest.0)]
     Compacted {
-        /// The asked revision.
+        /// The requested revision.
         wanted: Revision,
-        /// The oldest from which a watch can start.
+        /// The oldest revision from which a watch can start.
         oldest: Revision,
     },
-    /// The reader fell behind its buffer and the window; list again.
+    /// The watcher fell behind both its buffer and the window. The client must relist.
     #[error("the watcher fell behind")]
     Lagged,
-    /// This node has had no leader for too long, or stops: reconnect elsewhere.
-    #[error("this node lost the cluster")]
+    /// This node has had no leader for too long, or is stopping. The client must reconnect to another node.
+    #[error("this node lost contact with the cluster")]
     Disconnected,
 }
 
-/// Events after a revision, in order, one batch per transaction, none missed and none twice.
-/// An item that is an error is the last.
+/// Events after a revision, in order and exactly once, in one batch per transaction. An error is the last item.
 pub type Watch = BoxStream<'static, Result<Arc<[Arc<Event>]>, WatchError>>;
 
-/// A replicated store as the API pipeline sees it.
+/// A replicated store, as the API server sees it.
 ///
-/// Events reach the [`Watch`]es before a [`View`] with their revision can be read: so a reader that saw revision R
-/// and then finds its watch empty has missed nothing up to R (what a bookmark promises).
+/// Events reach every [`Watch`] before a [`View`] with their revision is readable. So a reader that sees revision R and
+/// then finds its watch empty has missed nothing up to R, which is what a bookmark guarantees.
 pub trait Storage: Send + Sync + 'static {
-    /// A snapshot at one revision; cheap to hold and to clone.
+    /// Returns a view at one revision. It is cheap to hold and to clone.
     fn read(&self, freshness: Freshness) -> BoxFuture<'_, Result<View, ReadError>>;
 
-    /// The records as they were at a revision that this node has reached; claims, counters and flags are the newest.
-    /// `None` where the window no longer reaches back to it.
+    /// Returns the records as of a revision that this node has reached. Claims, counters and flags have their latest
+    /// values. Returns `None` if the window no longer reaches back that far.
     fn as_of(&self, revision: Revision) -> Option<View>;
 
-    /// Proposes a change; resolves once this node's own state has applied it (read your writes).
+    /// Proposes a command, and resolves once this node has applied it (read-your-writes).
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Outcome, WriteError>>;
 
-    /// Events after `after` within `scope`.
+    /// Watches events in `scope` after revision `after`.
     ///
     /// # Errors
-    /// [`WatchError::Compacted`] where the window no longer reaches back to `after`.
+    /// Returns [`WatchError::Compacted`] if the window no longer reaches back to `after`.
     fn watch(&self, scope: Scope, after: Revision) -> Result<Watch, WatchError>;
 
-    /// Time since this node last heard from a leader; `None` while it has one. Told in `Warning: 299`.
+    /// Returns the time since this node's last contact with a leader, or `None` while it has one. Reported to clients
+    /// in a `Warning: 299` header.
     fn behind(&self) -> Option<Duration>;
 }

@@ -1,6 +1,6 @@
-//! What every [`Storage`] must do, as one suite that each implementation runs against itself.
+//! A conformance suite that every [`Storage`] implementation runs.
 //!
-//! Panics (as tests do) where a promise is broken. Uses no clock: what must not come is proved by what comes next.
+//! The checks panic on failure. They use no clock: the absence of an event is shown by the event that comes next.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -12,13 +12,13 @@ use crate::{
     WatchError,
 };
 
-/// A put without pairs; `text` is the document's tail.
+/// Builds a put without pairs. `text` is the document's tail.
 #[must_use]
 pub fn put(key: &str, text: &str) -> Op {
     put_indexed(key, text, &[])
 }
 
-/// A put with index pairs.
+/// Builds a put with index pairs.
 #[must_use]
 pub fn put_indexed(key: &str, text: &str, indexes: &[(&str, &str)]) -> Op {
     let indexes = indexes.iter().map(|(name, value)| (Arc::from(*name), Arc::from(*value))).collect();
@@ -26,19 +26,19 @@ pub fn put_indexed(key: &str, text: &str, indexes: &[(&str, &str)]) -> Op {
     Op::Put { key: key.into(), body, labels: vec![], fields: vec![], indexes }
 }
 
-/// A command under a request id.
+/// Builds a command with a request ID.
 #[must_use]
 pub fn command(request: u128, guards: Vec<Guard>, ops: Vec<Op>) -> Command {
     Command { request: RequestId(request), guards, ops }
 }
 
-/// Everything under a prefix.
+/// Builds a scope for everything under a prefix.
 #[must_use]
 pub fn scope(prefix: &str) -> Scope {
     Scope { prefix: prefix.into(), index: None }
 }
 
-/// Runs every check, each on a fresh and empty storage.
+/// Runs every check, each on a new, empty storage.
 pub async fn run<S: Storage, F: Future<Output = S>>(make: impl Fn() -> F) {
     reads_its_own_writes(&make().await).await;
     refuses_as_a_whole(&make().await).await;
@@ -56,24 +56,24 @@ async fn propose(storage: &impl Storage, request: u128, guards: Vec<Guard>, ops:
 async fn applied(storage: &impl Storage, request: u128, ops: Vec<Op>) -> Revision {
     match propose(storage, request, vec![], ops).await {
         Outcome::Applied { revision } => revision,
-        Outcome::Refused(refusal) => panic!("an unguarded write was refused: {refusal:?}"),
+        Outcome::Refused(refusal) => panic!("a write without preconditions was rejected: {refusal:?}"),
     }
 }
 
 async fn next(watch: &mut Watch) -> Result<Batch, WatchError> {
-    watch.next().await.expect("a watch without an error goes on")
+    watch.next().await.expect("a watch without an error continues")
 }
 
 fn keys(batch: &Batch) -> Vec<Key> {
     batch.iter().map(|event| event.subject().key.clone()).collect()
 }
 
-/// A proposal's answer comes after this node can read it, at every freshness.
+/// Checks that a proposal returns only after its write is readable on this node, at every freshness.
 pub async fn reads_its_own_writes(storage: &impl Storage) {
     for n in 1..=20_u128 {
         let revision = applied(storage, n, vec![put("/a/x", &n.to_string())]).await;
         for freshness in [Freshness::Any, Freshness::AtLeast(revision), Freshness::Linearizable] {
-            let view = storage.read(freshness).await.expect("a healthy storage answers a read");
+            let view = storage.read(freshness).await.expect("a healthy storage serves a read");
             let record = view.get("/a/x").expect("the record was just written");
             assert_eq!((view.revision(), record.modified), (revision, revision), "{freshness:?}");
             assert_eq!(record.render(), format!("rv={}{n}", revision.0));
@@ -81,7 +81,7 @@ pub async fn reads_its_own_writes(storage: &impl Storage) {
     }
 }
 
-/// A guard, a claim or a ceiling that does not hold leaves nothing behind.
+/// Checks that a failed precondition, claim or counter limit changes nothing.
 pub async fn refuses_as_a_whole(storage: &impl Storage) {
     let claim = |owner: &str| Op::Claim { name: "ip/1".into(), owner: owner.into() };
     let count = |delta| Op::Count { name: "quota".into(), delta, ceiling: Some(2) };
@@ -97,21 +97,21 @@ pub async fn refuses_as_a_whole(storage: &impl Storage) {
         let ops = [put("/a", "left behind")].into_iter().chain(ops).collect();
         assert_eq!(propose(storage, request, guards, ops).await, Outcome::Refused(refusal));
     }
-    let view = storage.read(Freshness::Linearizable).await.expect("a healthy storage answers a read");
+    let view = storage.read(Freshness::Linearizable).await.expect("a healthy storage serves a read");
     assert_eq!((view.revision(), view.len(), view.counter("quota")), (before, 0, 2));
 }
 
-/// The same request again, even when its guards no longer hold, gets the first answer and changes nothing.
+/// Checks that a repeated request gets its first outcome and changes nothing, even if its preconditions no longer hold.
 pub async fn answers_a_repeat_identically(storage: &impl Storage) {
     let once = || propose(storage, 7, vec![Guard::Absent("/a".into())], vec![put("/a", "1")]);
     let first = once().await;
     let last = applied(storage, 8, vec![put("/b", "1")]).await;
     assert_eq!(once().await, first);
-    let view = storage.read(Freshness::Linearizable).await.expect("a healthy storage answers a read");
+    let view = storage.read(Freshness::Linearizable).await.expect("a healthy storage serves a read");
     assert_eq!(view.revision(), last);
 }
 
-/// What was read at a revision can be read again, by key, range and index, until the window has moved past it.
+/// Checks that earlier revisions in the window can be read by key, range and index.
 pub async fn reads_the_past(storage: &impl Storage) {
     let on = |key: &str, text: &str, node: &str| put_indexed(key, text, &[("node", node)]);
     let writes = [
@@ -134,7 +134,7 @@ pub async fn reads_the_past(storage: &impl Storage) {
     assert!(storage.as_of(Revision(newest.0 + 1)).is_none(), "the future cannot be read");
 }
 
-/// A watch gives what came after its start, once, in order, one batch per transaction, old and new.
+/// Checks that a watch delivers later events once and in order, in one batch per transaction, with old and new records.
 pub async fn watches_from_a_revision(storage: &impl Storage) {
     let first = applied(storage, 1, vec![put("/a", "1")]).await;
     let second = applied(storage, 2, vec![put("/b", "1"), put("/a", "2")]).await;
@@ -148,7 +148,7 @@ pub async fn watches_from_a_revision(storage: &impl Storage) {
     assert_eq!(batch[0].render(), format!("rv={}1", third.0));
 }
 
-/// A scope lets through its prefix, and of an index pair what has it or had it.
+/// Checks that a scope selects its prefix, and the records that have or had its index pair.
 pub async fn watches_within_a_scope(storage: &impl Storage) {
     let start = applied(storage, 1, vec![put("/pods/a", "1")]).await;
     let index = Some((Arc::from("node"), Arc::from("n1")));
@@ -171,14 +171,14 @@ pub async fn watches_within_a_scope(storage: &impl Storage) {
     assert_eq!(keys(&next(&mut one).await.expect("a batch")), [Key::from("/pods/a")]);
 }
 
-/// What a view shows, a watch has at hand already (what a bookmark promises).
+/// Checks that a watch already has the events of every readable view, as bookmarks require.
 pub async fn shows_no_view_before_its_events(storage: &impl Storage) {
     let mut watch = storage.watch(scope("/a"), Revision(0)).expect("nothing is compacted yet");
     for n in 1..=20_u128 {
         applied(storage, n, vec![put("/a", &n.to_string())]).await;
-        let view = storage.read(Freshness::Any).await.expect("a healthy storage answers a read");
+        let view = storage.read(Freshness::Any).await.expect("a healthy storage serves a read");
         let batch = futures::FutureExt::now_or_never(watch.next()).flatten();
-        let batch = batch.expect("the watch was told before the view was shown").expect("a batch");
+        let batch = batch.expect("the watch was notified before the view was readable").expect("a batch");
         assert_eq!(batch[0].revision, view.revision());
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of the state machine as a whole: its rules as tables, a naive model, and its wire forms.
+//! Tests of the whole state machine: table-driven rules, a naive model and the wire formats.
 
 mod model;
 mod rules;

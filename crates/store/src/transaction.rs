@@ -1,17 +1,17 @@
-//! One command against one tree: guards, then operations, all or nothing. Main function: [`run`].
+//! Runs one command atomically against a tree: preconditions first, then operations.
 
 use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
 use crate::view::Tree;
 use crate::{Batch, Command, Event, Guard, Key, Op, Pairs, Record, Refusal, Revision};
 
-/// The tree after a command that changed something, and what changed.
+/// The tree and the events that result from a command that changed something.
 pub(crate) struct Change {
     pub(crate) tree: Tree,
     pub(crate) events: Batch,
 }
 
-/// Gives the changed tree, `None` where the command is in force already, or why it is refused.
+/// Runs a command. Returns the new tree, `None` if nothing changed, or the rejection.
 pub(crate) fn run(before: &Tree, term: u64, command: &Command) -> Result<Option<Change>, Refusal> {
     if let Some(place) = command.guards.iter().position(|guard| !holds(before, term, guard)) {
         return Err(Refusal::Guard(place));
@@ -37,12 +37,12 @@ fn holds(tree: &Tree, term: u64, guard: &Guard) -> bool {
     }
 }
 
-/// A command half done.
+/// A command in progress.
 struct Transaction<'a> {
     before: &'a Tree,
     tree: Tree,
     revision: Revision,
-    /// Keys of records written, in the order of the first write.
+    /// The written keys, in the order of their first write.
     touched: Vec<Key>,
     seen: BTreeSet<Key>,
     /// Whether a claim, counter or flag changed.
@@ -127,7 +127,7 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// A sum already past a lowered ceiling may still fall.
+    /// Adds to a counter. A value above a lowered ceiling may still decrease.
     fn count(&mut self, name: &Key, delta: i64, ceiling: Option<i64>) -> Result<(), Refusal> {
         let value = self.tree.counters.get(name).copied().unwrap_or(0);
         let refused = Refusal::Ceiling { name: name.clone(), value };
@@ -161,7 +161,7 @@ impl<'a> Transaction<'a> {
         Some(Change { tree: self.tree, events: events.into() })
     }
 
-    /// The net change of a key. One that ended where it began keeps its old record and revision.
+    /// Returns the net change of a key. A key that ends with its original content keeps its old record and revision.
     fn event(&mut self, key: &Key) -> Option<Arc<Event>> {
         let old = self.before.records.get(key).cloned();
         let new = self.tree.records.get(key).cloned();
@@ -177,7 +177,7 @@ impl<'a> Transaction<'a> {
     }
 }
 
-/// The pairs, with strings shared with those they replace: most writes change none of them.
+/// Returns `pairs`, reusing the old strings if they are equal. Most writes do not change them.
 fn shared(pairs: &Pairs, old: Option<&Pairs>) -> Pairs {
     old.filter(|old| *old == pairs).unwrap_or(pairs).clone()
 }

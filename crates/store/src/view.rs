@@ -1,7 +1,7 @@
-//! What a reader sees: the whole state at one revision. Main type: [`View`].
+//! A read-only view of the whole state at one revision.
 //!
-//! The maps are persistent trees that share structure: keeping a view costs only what changed since.
-//! Holds no history; with that of [`crate::window`] it can be rolled back: [`View::as_of`].
+//! The maps are persistent trees that share structure, so holding a view costs only what has changed since. A view has
+//! no history, but [`View::as_of`] can roll it back using a [`Window`].
 
 use std::{ops::Bound, sync::Arc};
 
@@ -23,11 +23,11 @@ pub(crate) struct Tree {
     pub(crate) compacted: Revision,
     pub(crate) term: u64,
     pub(crate) incarnation: Incarnation,
-    /// Weight of all records together; follows from them.
+    /// Total weight of all records. Derived from them.
     pub(crate) bytes: usize,
 }
 
-/// That the record under `key` carries an index pair; ordered so that one pair is one range, in key order.
+/// Records that `key` has an index pair. The ordering makes each pair one range, in key order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct IndexEntry {
     pub(crate) name: Arc<str>,
@@ -35,7 +35,7 @@ pub(crate) struct IndexEntry {
     pub(crate) key: Key,
 }
 
-/// Borrowed [`IndexEntry`], to look one up without allocating.
+/// A borrowed [`IndexEntry`], for lookups without allocation.
 struct IndexProbe<'a>(&'a str, &'a str, &'a str);
 
 impl Equivalent<IndexEntry> for IndexProbe<'_> {
@@ -51,7 +51,7 @@ impl Comparable<IndexEntry> for IndexProbe<'_> {
 }
 
 impl Tree {
-    /// Stores, replaces or removes one record and keeps the index equal to it.
+    /// Inserts, replaces or removes one record, and updates the index.
     pub(crate) fn set(&mut self, key: &Key, record: Option<Arc<Record>>) {
         let old = match &record {
             Some(new) => self.records.insert(new.key.clone(), new.clone()),
@@ -82,60 +82,61 @@ fn index_entries(record: &Record) -> impl Iterator<Item = IndexEntry> {
     })
 }
 
-/// A snapshot of the whole state at one revision; cheap to hold and to clone.
+/// An immutable view of the whole state at one revision. Cheap to hold and to clone.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct View(pub(crate) Arc<Tree>);
 
 impl View {
-    /// The revision seen.
+    /// Returns the view's revision.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.0.revision
     }
 
-    /// Every revision up to this one is gone from the watch window as of this view.
+    /// Returns the last revision that has been evicted from the watch window.
     #[must_use]
     pub fn compacted(&self) -> Revision {
         self.0.compacted
     }
 
-    /// Leadership term of the newest applied log entry.
+    /// Returns the term of the last applied log entry.
     #[must_use]
     pub fn term(&self) -> u64 {
         self.0.term
     }
 
-    /// Which history of the cluster this is; see [`Incarnation`].
+    /// Returns the cluster's [`Incarnation`].
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         self.0.incarnation
     }
 
-    /// The record under a key.
+    /// Returns the record with this key.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&Arc<Record>> {
         self.0.records.get(key)
     }
 
-    /// Records whose key starts with `prefix`, in key order, past `after` where given; `take` bounds a page.
+    /// Iterates in key order over the records whose key starts with `prefix`, continuing after `after` if given. Use
+    /// `take` to limit a page.
     pub fn range<'a>(&'a self, prefix: &'a str, after: Option<&str>) -> impl Iterator<Item = &'a Arc<Record>> {
         let start = after.filter(|after| *after >= prefix).map_or(Bound::Included(prefix), Bound::Excluded);
         let records = self.0.records.range::<_, str>((start, Bound::Unbounded));
         records.take_while(move |(key, _)| key.starts_with(prefix)).map(|(_, record)| record)
     }
 
-    /// How many records [`View::range`] gives from there on; walks them (about 10 ns each).
+    /// Counts the records of [`View::range`] by walking them, at about 10 ns each.
     #[must_use]
     pub fn count(&self, prefix: &str, after: Option<&str>) -> usize {
         self.range(prefix, after).count()
     }
 
-    /// Records that carry an index pair, in key order.
+    /// Iterates in key order over the records that have an index pair.
     pub fn by_index<'a>(&'a self, name: &'a str, value: &'a str) -> impl Iterator<Item = &'a Arc<Record>> {
         self.by_index_under(name, value, "", None)
     }
 
-    /// As [`View::by_index`], of the keys that start with `prefix` and come past `after` only.
+    /// Like [`View::by_index`], limited to keys that start with `prefix` and come after `after`.
     pub fn by_index_under<'a>(
         &'a self,
         name: &'a str,
@@ -153,8 +154,8 @@ impl View {
             .filter_map(|entry| self.0.records.get(&entry.key))
     }
 
-    /// Records that are others than in an earlier view, in key order: what they were, and what they are. Costs what changed, however many
-    /// there are: the views share everything else.
+    /// Iterates in key order over the records that differ from an earlier view, as old and new. The cost is
+    /// proportional to the changes, because the views share everything else.
     pub fn changes<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = Change<'a>> {
         before.0.records.diff(&self.0.records).map(|item| match item {
             DiffItem::Add(_, new) => (None, Some(new)),
@@ -163,35 +164,35 @@ impl View {
         })
     }
 
-    /// Who holds a claim.
+    /// Returns the owner of a claim.
     #[must_use]
     pub fn claim(&self, name: &str) -> Option<&Arc<str>> {
         self.0.claims.get(name)
     }
 
-    /// Claims whose name starts with `prefix`, with their holders, in name order.
+    /// Iterates in name order over the claims whose name starts with `prefix`, with their owners.
     pub fn claims<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a Key, &'a Arc<str>)> {
         let claims = self.0.claims.range::<_, str>((Bound::Included(prefix), Bound::Unbounded));
         claims.take_while(move |(name, _)| name.starts_with(prefix))
     }
 
-    /// Value of a counter; 0 where it was never counted.
+    /// Returns a counter's value, or 0 if it is unset.
     #[must_use]
     pub fn counter(&self, name: &str) -> i64 {
         self.0.counters.get(name).copied().unwrap_or(0)
     }
 
-    /// Value of a flag; empty where unset.
+    /// Returns a flag's value, or the empty string if it is unset.
     #[must_use]
     pub fn flag(&self, name: &str) -> &str {
         self.0.flags.get(name).map_or("", |value| value)
     }
 
-    /// The records as they were at an earlier revision, by undoing what a window tells has happened since; `None`
-    /// where this view is older. The window has to reach back to there (see [`View::compacted`]), and may be newer
-    /// than the view. Claims, counters and flags have no history: they stay as they are.
+    /// Returns the records as of an earlier revision, by undoing the events in `window`. Returns `None` if this view is
+    /// older than `revision`.
     ///
-    /// Costs about 0.5 µs for each event undone.
+    /// The window must reach back to that revision (see [`View::compacted`]), and may be newer than the view. Claims,
+    /// counters and flags have no history and keep their values. Each undone event costs about 0.5 µs.
     #[must_use]
     pub fn as_of(&self, revision: Revision, window: &Window) -> Option<Self> {
         if revision > self.revision() {
@@ -207,14 +208,14 @@ impl View {
         Some(Self(Arc::new(tree)))
     }
 
-    /// Bytes of all records, about as much as they take in memory and in a snapshot. Costs nothing.
+    /// Returns the approximate size of all records in memory and in a snapshot, in constant time.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.0.bytes as u64
     }
 
-    /// What a command would add to this view's [`View::bytes`], were it applied. Each key is compared with what it holds
-    /// now, so a command that writes one twice counts it twice.
+    /// Returns how much a command would add to [`View::bytes`]. Each operation is compared with the current record, so
+    /// a key that is written twice counts twice.
     #[must_use]
     pub fn growth(&self, command: &Command) -> Growth {
         let mut growth = Growth::default();
@@ -233,30 +234,30 @@ impl View {
         growth
     }
 
-    /// How many records there are.
+    /// Returns the number of records.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.records.len()
     }
 
-    /// Whether there are no records.
+    /// Returns whether there are no records.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.records.is_empty()
     }
 }
 
-/// What a record was, and what it is; at least one is there.
+/// A record's old and new value. At least one is present.
 pub type Change<'a> = (Option<&'a Arc<Record>>, Option<&'a Arc<Record>>);
 
-/// By how much a command makes a state larger.
+/// How much a command grows the state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Growth {
-    /// Bytes more than before; negative where it gets smaller.
+    /// The change in bytes. Negative if the state shrinks.
     pub bytes: i64,
-    /// Whether there is a new record.
+    /// Whether the command creates a record.
     pub creates: bool,
 }
 
-/// The events of one transaction, in the order in which it first touched their keys; never empty in a watch.
+/// The events of one transaction, in the order in which it first wrote their keys. Never empty in a watch.
 pub type Batch = Arc<[Arc<Event>]>;

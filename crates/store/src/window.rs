@@ -1,27 +1,27 @@
-//! The newest transactions, from which watches start and catch up. Main type: [`Window`].
+//! The watch window: the most recent transactions, from which watches start and catch up.
 //!
-//! It is bounded by count and by bytes, and the same on every machine; past it a watch is told `410 Gone`.
+//! It is bounded by count and by bytes, and is identical on every node. A watch of an older revision gets `410 Gone`.
 
 use imbl::Vector;
 
 use crate::{Batch, Body, Event, Key, Pairs, Record, Revision};
 
-/// Events kept. Bounds what a watcher that catches up may have to scan, and the window's share of a snapshot.
+/// Maximum events in the window. Bounds what a lagging watcher must scan, and the window's share of a snapshot.
 pub const WINDOW_EVENTS: usize = 32_768;
 
-/// Bytes of past content kept: a fifth of the memory a whole node may take. About 10,000 changes of a pod.
+/// Maximum bytes of old content: a fifth of a node's memory budget, or about 10,000 pod changes.
 pub const WINDOW_BYTES: usize = 16 << 20;
 
-/// What an event costs beside the content it keeps alive.
+/// Estimated overhead of an event, excluding the content that it retains.
 const EVENT_OVERHEAD_BYTES: usize = 128;
 
-/// What a record costs beside its bytes and pairs.
+/// Estimated overhead of a record, excluding its bytes and pairs.
 const RECORD_OVERHEAD_BYTES: usize = 256;
 
-/// What a pair costs beside its bytes.
+/// Estimated overhead of a pair, excluding its bytes.
 const PAIR_OVERHEAD_BYTES: usize = 64;
 
-/// The newest transactions that changed records, oldest first. Cloning is cheap.
+/// The most recent transactions that changed records, oldest first. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Window {
     batches: Vector<Batch>,
@@ -30,12 +30,12 @@ pub struct Window {
 }
 
 impl Window {
-    /// Adds a transaction; returns the newest revision that had to make room.
+    /// Adds a transaction, and returns the latest revision that was evicted.
     pub(crate) fn push(&mut self, batch: Batch) -> Option<Revision> {
         self.push_and_evict(batch, |_| {})
     }
 
-    /// As [`Self::push`], and passes each evicted transaction to `on_evict`, oldest first.
+    /// Like [`Self::push`], and passes each evicted transaction to `on_evict`, oldest first.
     pub(crate) fn push_and_evict(&mut self, batch: Batch, mut on_evict: impl FnMut(&Batch)) -> Option<Revision> {
         if batch.is_empty() {
             return None;
@@ -55,28 +55,28 @@ impl Window {
         evicted
     }
 
-    /// Transactions past a revision, oldest first.
+    /// Iterates over the transactions after `revision`, oldest first.
     pub fn after(&self, revision: Revision) -> impl Iterator<Item = &Batch> {
         let start = self.batches.binary_search_by(|batch| {
-            // Never equal: gives the place of the first batch past the revision.
+            // Never return `Equal`, so that the search yields the index of the first batch after the revision.
             if batch[0].revision > revision { std::cmp::Ordering::Greater } else { std::cmp::Ordering::Less }
         });
-        // Not `skip`, which would walk there.
+        // `skip` would take linear time.
         self.batches.focus().narrow(start.unwrap_or_else(|place| place)..).into_iter()
     }
 
-    /// All transactions, oldest first.
+    /// Iterates over all transactions, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = &Batch> {
         self.batches.iter()
     }
 
-    /// Events kept.
+    /// Returns the number of events.
     #[must_use]
     pub fn events(&self) -> usize {
         self.events
     }
 
-    /// Estimated bytes that only the window keeps alive.
+    /// Returns the estimated bytes that only the window retains.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -87,20 +87,21 @@ fn revision(batch: &Batch) -> Option<Revision> {
     batch.first().map(|event| event.revision)
 }
 
-/// What dropping a batch would free: old content. The new content is in the state, or is a later event's old one.
+/// Returns what dropping a batch would free, which is its old content. The new content is in the state or in a later
+/// event.
 pub(crate) fn weight(batch: &Batch) -> usize {
     let old = |event: &Event| event.old.as_deref().map_or(0, Record::weight);
     batch.iter().map(|event| EVENT_OVERHEAD_BYTES + old(event)).sum()
 }
 
 impl Record {
-    /// Estimated bytes in memory, and bound of those on disk.
+    /// Returns the estimated size in memory, which is also an upper bound of the size on disk.
     pub(crate) fn weight(&self) -> usize {
         record_weight(&self.key, &self.body, [&self.labels, &self.fields, &self.indexes])
     }
 }
 
-/// [`Record::weight`] of a record with these parts.
+/// Returns the [`Record::weight`] of a record with these parts.
 pub(crate) fn record_weight(key: &Key, body: &Body, pairs: [&Pairs; 3]) -> usize {
     let pairs = pairs.into_iter().flatten();
     let pairs: usize = pairs.map(|(name, value)| PAIR_OVERHEAD_BYTES + name.len() + value.len()).sum();

@@ -1,8 +1,8 @@
-//! What crosses a socket or a disk: commands, outcomes and the chunks of a snapshot, each with a version byte.
+//! The network and disk formats of commands, outcomes and snapshot chunks, each with a version byte.
 //!
-//! Version 1 of commands and outcomes is the derived form of the types in [`crate::command`]; `tests/samples`
-//! holds it. Variants may be added at the end. Any other change that alters a sample first freezes a copy of the
-//! old types here, under their version, and makes a new one. Documents travel inside as bytes.
+//! Version 1 of commands and outcomes is the derived encoding of the types in [`crate::command`], pinned by
+//! `tests/samples`. Variants may be added at the end. Before any other change that alters a sample, freeze a copy of
+//! the old types here under their version, and add a new version. Documents are embedded as bytes.
 
 use std::sync::Arc;
 
@@ -17,49 +17,49 @@ const COMMAND_VERSION: u8 = 1;
 /// Version of encoded snapshots.
 const SNAPSHOT_VERSION: u8 = 1;
 
-/// Largest encoded command: several times the largest object an API server takes (3 MiB), and little enough for
-/// one log record.
+/// Maximum size of an encoded command: several times the largest API object (3 MiB), and small enough for one log
+/// record.
 pub const COMMAND_BYTES: usize = 8 << 20;
 
-/// Size that a snapshot's chunks aim at: large enough to write in one go, small enough to hold many.
+/// Target size of a snapshot chunk: large enough for efficient writes, and small enough to hold many in memory.
 pub const CHUNK_BYTES: usize = 256 << 10;
 
-/// Largest chunk: the aim, and past it one event with two records, each out of one command.
+/// Maximum size of a chunk: the target size plus one event with two records, each from one command.
 pub const CHUNK_LIMIT_BYTES: usize = CHUNK_BYTES + 2 * COMMAND_BYTES;
 
-/// A command as the log stores it.
+/// Encodes a command for the Raft log.
 ///
 /// # Errors
-/// [`CodecError::TooLarge`] past [`COMMAND_BYTES`].
+/// Returns [`CodecError::TooLarge`] above [`COMMAND_BYTES`].
 pub fn encode_command(command: &Command) -> Result<Vec<u8>, CodecError> {
     codec::encode(COMMAND_VERSION, COMMAND_BYTES, command)
 }
 
-/// The command in the whole of `bytes`.
+/// Decodes a command.
 ///
 /// # Errors
-/// On anything but one command of a known version.
+/// Fails unless `bytes` is exactly one command of a known version.
 pub fn decode_command(bytes: &[u8]) -> Result<Command, CodecError> {
     codec::decode(COMMAND_VERSION, COMMAND_BYTES, bytes)
 }
 
-/// An outcome as a forwarded proposal's answer carries it.
+/// Encodes an outcome for the response to a forwarded proposal.
 ///
 /// # Errors
-/// [`CodecError::TooLarge`] past [`COMMAND_BYTES`], which only holds where its command was.
+/// Returns [`CodecError::TooLarge`] above [`COMMAND_BYTES`], which requires an oversized command.
 pub fn encode_outcome(outcome: &Outcome) -> Result<Vec<u8>, CodecError> {
     codec::encode(COMMAND_VERSION, COMMAND_BYTES, outcome)
 }
 
-/// The outcome in the whole of `bytes`.
+/// Decodes an outcome.
 ///
 /// # Errors
-/// On anything but one outcome of a known version.
+/// Fails unless `bytes` is exactly one outcome of a known version.
 pub fn decode_outcome(bytes: &[u8]) -> Result<Outcome, CodecError> {
     codec::decode(COMMAND_VERSION, COMMAND_BYTES, bytes)
 }
 
-/// A part of a snapshot. A snapshot is a `Start`, then any number of the others in this order, then an `End`.
+/// One chunk of a snapshot. A snapshot is a `Start`, any number of the other kinds in declaration order, and an `End`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Chunk {
     Start(Start),
@@ -70,12 +70,12 @@ pub(crate) enum Chunk {
     Flags(Vec<(Key, Arc<str>)>),
     /// Oldest first.
     Requests(Vec<(RequestId, Outcome)>),
-    /// Oldest first; those of one revision are one transaction.
+    /// Oldest first. Events with the same revision form one transaction.
     Window(Vec<PastEvent>),
     End(Totals),
 }
 
-/// Where the state is.
+/// The state's position and incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Start {
     pub(crate) applied: Entry,
@@ -84,7 +84,7 @@ pub(crate) struct Start {
     pub(crate) incarnation: Incarnation,
 }
 
-/// How much came in between, so that a snapshot with a chunk missing is refused.
+/// Item counts, so that a snapshot with a missing chunk is rejected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Totals {
     pub(crate) records: u64,
@@ -104,14 +104,14 @@ pub(crate) struct PastEvent {
     pub(crate) new: Past,
 }
 
-/// One side of a past event; content that is elsewhere in the snapshot is not repeated.
+/// The old or new record of a window event. Content that is elsewhere in the snapshot is not repeated.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Past {
     /// No record.
     Nothing,
-    /// Old: the new record of the key's event before. New: the record in the state.
+    /// For the old record: the new record of the key's previous event. For the new record: the one in the state.
     Known,
-    /// Nowhere else.
+    /// The record, which appears nowhere else.
     Inline(Arc<Record>),
 }
 

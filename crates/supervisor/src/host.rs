@@ -1,8 +1,9 @@
-//! The one place that knows restart, watchdog, capacity and observation: [`Host`] runs a [`Work`] over a queue of keys.
+//! [`Host`] runs a [`Work`] over a queue of keys, with restarts, a watchdog, bounded capacity and status reporting.
 //!
-//! A host is an actix actor whose only message is "look at your queue"; the keys wait in a set beside the mailbox, so a
-//! full mailbox loses nothing. A key runs as a task on the shared runtime, never twice at a time. A panic or a run past its
-//! deadline ends the work, which is built anew from its factory: boot, restart and resync are one path.
+//! A host is an actix actor that is woken to check its queue. The keys wait in a set outside the mailbox, so a full
+//! mailbox loses nothing. Each key runs as a task on the shared runtime, never concurrently with itself. After a panic
+//! or a missed deadline, the work is dropped and rebuilt from its factory, so boot, restart and resync share one code
+//! path.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -19,42 +20,42 @@ use tracing::{debug, error, warn};
 
 use crate::queue::{CAPACITY, Queue};
 
-/// Wake-ups that may wait. One is enough: the next look at the queue sees it all.
+/// The mailbox size. One wake-up is enough, because it drains the whole inbox.
 const MAILBOX_CAPACITY: usize = 1;
 
-/// Why a run failed; told in the log and by [`Observation::last_error`].
+/// The error of a failed run. It is logged and reported in [`Observation::last_error`].
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// What a run wants next.
+/// When to run a key again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Nothing until refreshed.
+    /// Only when it is refreshed.
     Done,
-    /// The same key again after a while, or earlier when refreshed.
+    /// After this delay, or earlier if it is refreshed.
     After(Duration),
 }
 
-/// A supervised unit: reads the present state of a key and brings the world one step nearer to it.
-/// Dropping it ends every task it owns.
+/// A supervised reconciler. It reads a key's current state and moves it one step toward the desired state. Dropping it
+/// must end all tasks that it owns.
 pub trait Work: Send + Sync + 'static {
-    /// What it works on; `()` for a singleton.
+    /// The key type. Use `()` for a singleton.
     type Key: Clone + Ord + Debug + Send + Sync + Unpin + 'static;
 
-    /// Level-triggered: may be called at any time, any number of times.
+    /// Reconciles one key. It is level-triggered and may be called at any time, any number of times.
     fn run(&self, key: Self::Key) -> BoxFuture<'_, Result<Next, Error>>;
 
-    /// How many keys may run at a time.
+    /// Returns how many keys may run concurrently.
     fn workers(&self) -> usize {
         1
     }
 
-    /// Where its next run takes place, if not in the system's runtime.
+    /// Returns the Tokio runtime for the next run, if it is not the system's.
     fn runtime(&self) -> Option<runtime::Handle> {
         None
     }
 }
 
-/// One that others hold, too: it outlives its host's restarts.
+/// A shared work item, which survives its host's restarts.
 impl<W: Work> Work for Arc<W> {
     type Key = W::Key;
 
@@ -71,64 +72,64 @@ impl<W: Work> Work for Arc<W> {
     }
 }
 
-/// How a [`Host`] treats its work.
+/// The supervision settings of a [`Host`].
 #[derive(Clone, Debug)]
 pub struct Rules<K> {
-    /// In logs and observations.
+    /// The name used in logs and observations.
     pub name: &'static str,
-    /// A run that takes longer is ended, and the work built anew.
+    /// A run that takes longer is aborted, and the work is rebuilt.
     pub deadline: Duration,
-    /// Keys that are refreshed although nobody asked, and how often: repairs whatever was lost.
+    /// The resync period and the keys to refresh with it, which recovers from lost notifications.
     pub resync: Option<(Duration, Vec<K>)>,
 }
 
-/// The state of a host, for people.
+/// A host's status, for diagnostics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Observation {
     /// The host's name.
     pub name: &'static str,
-    /// Keys that wait.
+    /// The number of queued keys.
     pub waiting: usize,
-    /// Runs that ended well.
+    /// The number of successful runs.
     pub runs: u64,
-    /// Runs that ended in an error.
+    /// The number of failed runs.
     pub errors: u64,
-    /// Times the work was built anew after a panic or a missed deadline.
+    /// How often the work was rebuilt after a panic or a missed deadline.
     pub rebuilt: u64,
-    /// Keys set aside because they panicked again and again.
+    /// Keys that are quarantined because they panicked repeatedly.
     pub aside: Vec<String>,
-    /// The newest error.
+    /// The most recent error.
     pub last_error: Option<String>,
 }
 
-/// Asks a [`Host`] for its [`Observation`].
+/// Requests a [`Host`]'s [`Observation`].
 #[derive(Debug, Message)]
 #[rtype(result = "Observation")]
 pub struct Observe;
 
-/// Look at the queue.
+/// Tells a host to check its inbox.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 struct Wake;
 
-/// End: no new run; the running one is dropped.
+/// Stops a host. No new run starts, and the current one is dropped.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Stop;
 
-/// Keys on their way to a host.
+/// Keys that a host has not yet moved to its queue.
 type Inbox<K> = Arc<Mutex<BTreeMap<K, Urgency>>>;
 
-/// How soon a key is to be worked on.
+/// The priority of a queued key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
-    /// One of very many, for most of which there is nothing to do: others do not wait behind them all.
+    /// One of many keys, most of which need no work. Other keys do not wait behind all of them.
     Backlog,
-    /// In its turn.
+    /// Normal queue order.
     Soon,
 }
 
-/// The sending side of a host; cheap to clone.
+/// The handle for sending to a host. It is cheap to clone.
 #[derive(Clone)]
 pub struct Handle<K: Ord + Clone + Send + 'static> {
     inbox: Inbox<K>,
@@ -144,41 +145,41 @@ impl<K: Ord + Clone + Send + 'static> Debug for Handle<K> {
 }
 
 impl<K: Ord + Clone + Send + 'static> Handle<K> {
-    /// Work on this key, soon. Safe to lose and to repeat.
+    /// Queues a key. It is safe for this to be lost or repeated.
     pub fn refresh(&self, key: K) {
         self.refresh_with(key, Urgency::Soon);
     }
 
-    /// The same, as urgently as said.
+    /// Queues a key with the given priority.
     pub fn refresh_with(&self, key: K, urgency: Urgency) {
         let mut inbox = self.inbox.lock();
         if inbox.len() < CAPACITY {
             inbox.entry(key).and_modify(|known| *known = urgency.max(*known)).or_insert(urgency);
         }
         drop(inbox);
-        // Full means that a wake-up waits already; closed means that all is ending.
+        // A full mailbox means that a wake-up is already pending. A closed one means that the host is stopping.
         let _ = self.wake.try_send(Wake);
     }
 
-    /// The host's state; `None` where it has ended.
+    /// Returns the host's status, or `None` if it has stopped.
     pub async fn observe(&self) -> Option<Observation> {
         self.observe.send(Observe).await.ok()
     }
 
-    /// Ends the host and drops its work.
+    /// Stops the host and drops its work.
     pub async fn stop(&self) {
         let _ = self.stop.send(Stop).await;
     }
 }
 
-/// The actor around a [`Work`].
+/// The actor that supervises a [`Work`].
 pub struct Host<W: Work> {
     rules: Rules<W::Key>,
     factory: Box<dyn Fn() -> W + Send>,
     work: Option<Arc<W>>,
     inbox: Inbox<W::Key>,
     queue: Queue<W::Key>,
-    /// Keys that run, and whether each was due again meanwhile.
+    /// The running keys, each with whether it was queued again meanwhile.
     running: BTreeMap<W::Key, bool>,
     timer: Option<SpawnHandle>,
     seen: Observation,
@@ -212,7 +213,7 @@ impl<W: Work> Host<W> {
         self.started.elapsed()
     }
 
-    /// Starts the next due key, or arms the timer for it.
+    /// Starts the keys that are due, or sets the timer for the next.
     fn pump(&mut self, ctx: &mut Context<Self>) {
         let now = self.now();
         let arrived = std::mem::take(&mut *self.inbox.lock());
@@ -222,7 +223,7 @@ impl<W: Work> Host<W> {
                 Urgency::Backlog => self.queue.add_to_backlog(key),
             };
         }
-        // Work that is built anew begins once all runs of the one before have ended.
+        // Rebuilt work starts only after all runs of the previous instance have ended.
         while self.running.len() < self.work.as_ref().map_or(1, |work| work.workers()) {
             let Some(key) = self.queue.take(now) else { return self.arm(now, ctx) };
             match self.running.get_mut(&key) {
@@ -279,21 +280,21 @@ impl<W: Work> Host<W> {
             Err(error) => {
                 let wait = self.queue.failed(key.clone(), now, rand::random());
                 self.seen.errors += 1;
-                debug!(actor = self.rules.name, ?key, %error, "run failed, next try in {wait:?}");
+                debug!(actor = self.rules.name, ?key, %error, "run failed; retrying in {wait:?}");
                 self.seen.last_error = Some(error.to_string());
             }
         }
     }
 
-    /// The work is in an unknown state: build it anew.
+    /// Drops the work, whose state is now unknown, so that it is rebuilt.
     fn panicked(&mut self, key: W::Key, why: &str) {
         self.work = None;
         self.seen.rebuilt += 1;
         self.seen.last_error = Some(why.to_owned());
-        warn!(actor = self.rules.name, ?key, why, "work ended abruptly and is built anew");
+        warn!(actor = self.rules.name, ?key, why, "worker panicked or timed out; rebuilding it");
         let now = self.now();
         if self.queue.panicked(key.clone(), now, rand::random()) {
-            error!(actor = self.rules.name, ?key, "key set aside for a minute: it ended the work again and again");
+            error!(actor = self.rules.name, ?key, "key quarantined for a minute after repeated panics or timeouts");
         }
     }
 }

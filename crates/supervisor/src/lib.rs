@@ -1,7 +1,7 @@
-//! Supervised units of work: one place knows restarts, deadlines, queues and observation, and the only one that knows actix.
-//! It knows nothing of Kubernetes.
+//! Supervised workers. This crate owns restarts, deadlines, work queues and status reporting, and is the only one that
+//! uses actix. It knows nothing about Kubernetes.
 //!
-//! Main types: [`ActorSystem`] runs hosts; a [`Host`] supervises a [`Work`], and its [`Handle`] wakes it.
+//! An [`ActorSystem`] runs hosts. A [`Host`] supervises a [`Work`], and its [`Handle`] queues keys for it.
 
 pub mod host;
 pub mod queue;

@@ -1,36 +1,37 @@
-//! A work queue of keys: each waits at most once, failures come back later, poison is set aside, a backlog holds up nothing.
-//! Pure: time is a [`Duration`] since the queue's start, the jitter's randomness is an argument.
+//! A work queue of keys, with deduplication, retry backoff, quarantine of keys that panic, and a low-priority backlog.
+//!
+//! It is deterministic: time is a [`Duration`] since the queue's start, and the jitter is an argument.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Keys that may wait. Past it a key is refused and the periodic resync repairs the loss.
+/// Maximum queued keys. Further keys are dropped, and the periodic resync recovers them.
 pub const CAPACITY: usize = 65_536;
 
-/// First wait after a failure; doubles with each further one.
+/// The delay after the first failure. It doubles with each further one.
 const BACKOFF_FIRST: Duration = Duration::from_millis(200);
 
-/// Longest wait after a failure: a person who mended the cause should not wait longer.
+/// Maximum retry delay, so that a fix takes effect soon.
 const BACKOFF_LONGEST: Duration = Duration::from_secs(30);
 
-/// Panics after which a key is set aside, so that one poisonous object cannot stop all others.
+/// The number of panics after which a key is quarantined, so that one bad object cannot block all others.
 const PANICS_ALLOWED: u32 = 3;
 
-/// How long it stays there: the object may be mended, and a machine that was too slow for its deadlines may be quick again.
+/// The duration of a quarantine. The object may be fixed meanwhile, or an overloaded machine may recover.
 const ASIDE_FOR: Duration = Duration::from_secs(60);
 
-/// Keys to work on, and when.
+/// Keys and the times at which they are due.
 #[derive(Debug)]
 pub struct Queue<K> {
     due: BTreeMap<K, Duration>,
-    /// The same by time, so that the first is found without looking at all.
+    /// The same entries ordered by time.
     order: BTreeSet<(Duration, K)>,
-    /// Keys that are in no hurry: where others are due, they have every second turn.
+    /// Low-priority keys. They get every second turn while other keys are due.
     backlog: BTreeSet<K>,
     is_backlogs_turn: bool,
     failures: BTreeMap<K, u32>,
     panics: BTreeMap<K, u32>,
-    /// Until when.
+    /// Quarantined keys and when their quarantine ends.
     aside: BTreeMap<K, Duration>,
 }
 
@@ -49,7 +50,7 @@ impl<K> Default for Queue<K> {
 }
 
 impl<K: Ord + Clone> Queue<K> {
-    /// Wants the key to be worked on at a time, or earlier if it waits already. Tells whether there was room.
+    /// Queues a key for time `at`, or keeps its earlier time. Returns false if the queue is full.
     pub fn add(&mut self, key: K, at: Duration) -> bool {
         let at = self.aside.get(&key).map_or(at, |until| at.max(*until));
         match self.due.get(&key).copied() {
@@ -63,7 +64,7 @@ impl<K: Ord + Clone> Queue<K> {
         true
     }
 
-    /// Wants the key to be worked on, but not at the cost of those that are due. Tells whether there was room.
+    /// Adds a key to the backlog. Returns false if the backlog is full.
     pub fn add_to_backlog(&mut self, key: K) -> bool {
         let fits = self.backlog.len() < CAPACITY;
         if fits {
@@ -72,7 +73,7 @@ impl<K: Ord + Clone> Queue<K> {
         fits
     }
 
-    /// Takes the key that is due first, or one of the backlog.
+    /// Takes the earliest due key, or one from the backlog.
     pub fn take(&mut self, now: Duration) -> Option<K> {
         let key = match self.is_backlogs_turn {
             true => self.take_backlog(now).or_else(|| self.take_due(now)),
@@ -88,7 +89,7 @@ impl<K: Ord + Clone> Queue<K> {
         (self.next_due()? <= now).then(|| self.order.pop_first()).flatten().map(|(_, key)| key)
     }
 
-    /// One that is set aside is due when that is over.
+    /// Takes a backlog key. A quarantined one is skipped, because it is already queued for the end of its quarantine.
     fn take_backlog(&mut self, now: Duration) -> Option<K> {
         std::iter::from_fn(|| self.backlog.pop_first()).find(|key| self.aside.get(key).is_none_or(|end| *end <= now))
     }
@@ -99,19 +100,19 @@ impl<K: Ord + Clone> Queue<K> {
         }
     }
 
-    /// When the next key is due.
+    /// Returns when the next key is due.
     pub fn next_due(&self) -> Option<Duration> {
         self.order.first().map(|(due, _)| *due)
     }
 
-    /// The key was worked on without an error.
+    /// Clears a key's failure state after a successful run.
     pub fn succeeded(&mut self, key: &K) {
         self.failures.remove(key);
         self.panics.remove(key);
         self.aside.remove(key);
     }
 
-    /// The key failed: it comes back after a wait that doubles, spread by `jitter` (0 to 1).
+    /// Requeues a failed key with exponential backoff and returns the delay. `jitter` is between 0 and 1.
     pub fn failed(&mut self, key: K, now: Duration, jitter: f64) -> Duration {
         let failures = self.failures.entry(key.clone()).or_default();
         let wait = BACKOFF_FIRST.saturating_mul(1 << (*failures).min(16)).min(BACKOFF_LONGEST);
@@ -121,7 +122,8 @@ impl<K: Ord + Clone> Queue<K> {
         wait
     }
 
-    /// The key panicked. Tells whether it was set aside, after which it is tried once a minute until it succeeds.
+    /// Records a panic. Returns whether the key is now quarantined, in which case it is retried once a minute until it
+    /// succeeds.
     pub fn panicked(&mut self, key: K, now: Duration, jitter: f64) -> bool {
         let panics = self.panics.entry(key.clone()).or_default();
         *panics = panics.saturating_add(1);
@@ -135,17 +137,17 @@ impl<K: Ord + Clone> Queue<K> {
         false
     }
 
-    /// Keys that wait.
+    /// Returns the number of queued keys.
     pub fn len(&self) -> usize {
         self.due.len() + self.backlog.len()
     }
 
-    /// Whether no key waits.
+    /// Returns whether no key is queued.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Keys that were set aside.
+    /// Returns the quarantined keys.
     pub fn aside(&self) -> impl Iterator<Item = &K> {
         self.aside.keys()
     }
@@ -160,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_waits_once_and_the_earliest_comes_first() {
+    fn deduplicates_keys_and_takes_earliest_first() {
         let mut queue = Queue::default();
         assert!(queue.add("b", ms(5)) && queue.add("a", ms(9)) && queue.add("b", ms(7)));
         assert_eq!((queue.len(), queue.next_due()), (2, Some(ms(5))));
@@ -169,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backlog_and_what_is_due_take_turns_and_each_key_has_one() {
+    fn backlog_alternates_with_due_keys() {
         let mut queue = Queue::default();
         (0..PANICS_ALLOWED).for_each(|_| _ = queue.panicked("aside", ms(0), 0.5));
         assert!(["aside", "b1", "b2", "b3", "b4", "both", "later"].into_iter().all(|key| queue.add_to_backlog(key)));
@@ -180,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_wait_longer_each_time_up_to_a_bound() {
+    fn backoff_grows_up_to_maximum() {
         let mut queue = Queue::default();
         let waits: Vec<_> = (0..12).map(|_| queue.failed("k", ms(0), 1.0)).collect();
         assert_eq!((waits[0], waits[1], waits[11]), (BACKOFF_FIRST, BACKOFF_FIRST * 2, BACKOFF_LONGEST));
@@ -189,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn the_third_panic_sets_a_key_aside_and_the_others_go_on() {
+    fn third_panic_quarantines_only_that_key() {
         let mut queue = Queue::default();
         assert_eq!([false, false, true], [0, 1, 2].map(|at| queue.panicked("poison", ms(at), 0.5)));
         assert!(queue.add("poison", ms(0)) && queue.add("good", ms(0)));
@@ -198,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_was_set_aside_comes_back_by_itself_until_it_succeeds() {
+    fn quarantined_key_is_retried_until_it_succeeds() {
         let mut queue = Queue::default();
         (0..PANICS_ALLOWED).for_each(|_| _ = queue.panicked("slow", ms(0), 0.5));
         assert_eq!(queue.take(ASIDE_FOR), Some("slow"));
@@ -209,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_refuses_new_keys_but_not_known_ones() {
+    fn full_queue_rejects_only_new_keys() {
         let mut queue = Queue::default();
         assert!((0..CAPACITY).all(|key| queue.add(key, ms(0))));
         assert!(queue.add(0, ms(0)) && !queue.add(CAPACITY, ms(0)));

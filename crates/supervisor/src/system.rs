@@ -1,5 +1,5 @@
-//! Where hosts run: one actix system on a thread of its own, driven by the process's main tokio runtime, so that a
-//! `tokio::spawn` within a handler lands on the shared workers.
+//! The actix system in which hosts run. It has its own thread but is driven by the process's main Tokio runtime, so
+//! `tokio::spawn` in a handler uses the shared workers.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -24,16 +24,16 @@ impl std::fmt::Debug for ActorSystem {
 }
 
 impl ActorSystem {
-    /// Opens the system over a multi-thread runtime.
+    /// Starts the system on a multi-thread runtime.
     ///
     /// # Errors
-    /// Where the system's thread cannot be started.
+    /// Fails if the system's thread cannot be spawned.
     pub fn open(runtime: &Arc<Runtime>) -> std::io::Result<Self> {
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
         let shared = runtime.clone();
         let thread = std::thread::Builder::new().name("actors".into()).spawn(move || {
             let runner = System::with_tokio_rt(move || shared);
-            // The receiver waits below; it can only be gone if the process is.
+            // The receiver is waiting below, so this cannot fail.
             let _ = sender.send(System::current());
             runner.run()
         })?;
@@ -55,7 +55,7 @@ impl Drop for ActorSystem {
         self.arbiter.stop();
         self.system.stop();
         if let Some(thread) = self.thread.take() {
-            // Its result says only that the system ended, as asked.
+            // The result only confirms that the system stopped.
             let _ = thread.join();
         }
     }

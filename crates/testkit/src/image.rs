@@ -1,5 +1,6 @@
-//! Container images written without any tool or registry. Main type: [`Image`].
-//! Spec: <https://github.com/opencontainers/image-spec/blob/main/image-layout.md>. One layer, not compressed.
+//! Builds container images without any external tool or registry. Each image has one uncompressed layer.
+//!
+//! See <https://github.com/opencontainers/image-spec/blob/main/image-layout.md>.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -9,10 +10,10 @@ use std::process::Command;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-/// Where Debian's busybox-static lies, new and old.
+/// The paths of Debian's busybox-static in new and old releases.
 const BUSYBOX: [&str; 2] = ["/bin/busybox", "/usr/bin/busybox"];
 
-/// Names under which busybox is called in [`Image::busybox`].
+/// The applets that [`Image::busybox`] links.
 const PROGRAMS: &[&str] = &[
     "sh",
     "sleep",
@@ -78,10 +79,10 @@ const PROGRAMS: &[&str] = &[
     "nproc",
 ];
 
-/// Programs for the processor this runs on.
+/// The OCI name of this host's architecture.
 const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
 
-/// An image in the making.
+/// An image builder.
 pub struct Image {
     reference: String,
     config: Value,
@@ -95,15 +96,15 @@ impl std::fmt::Debug for Image {
 }
 
 impl Image {
-    /// An empty image of this full name, as `example.local/hello:1`.
+    /// Creates an empty image with a full reference, such as `example.local/hello:1`.
     pub fn new(reference: &str) -> Self {
         Self { reference: reference.into(), config: json!({}), layer: tar::Builder::new(Vec::new()) }
     }
 
-    /// A shell and the usual programs; needs Debian's package busybox-static.
+    /// Creates an image with a shell and common utilities. Requires Debian's busybox-static package.
     ///
     /// # Errors
-    /// Where that is not installed.
+    /// Fails if busybox is not installed.
     pub fn busybox(reference: &str) -> io::Result<Self> {
         let path = BUSYBOX.iter().find(|path| Path::new(path).is_file());
         let path = path.ok_or_else(|| io::Error::other("no busybox: install the package busybox-static"))?;
@@ -114,10 +115,10 @@ impl Image {
         Ok(image.set("Env", json!(["PATH=/bin"])).set("Cmd", json!(["sh"])))
     }
 
-    /// A program of this machine with the libraries it names, as `ldd` lists them.
+    /// Creates an image from a host binary and the libraries that `ldd` lists for it.
     ///
     /// # Errors
-    /// Where it or one of them cannot be read.
+    /// Fails if the binary or a library cannot be read.
     pub fn program(reference: &str, path: &Path) -> io::Result<Self> {
         let listed = Command::new("ldd").arg(path).output()?;
         let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
@@ -127,19 +128,19 @@ impl Image {
         Ok(libraries.into_iter().try_fold(image, add)?.set("Entrypoint", json!(["/program"])))
     }
 
-    /// Adds a file; the path has no leading slash.
+    /// Adds a file. The path has no leading slash.
     ///
     /// # Errors
-    /// Where the path is too long for the format.
+    /// Fails if the path is too long for the tar format.
     pub fn file(mut self, path: &str, content: &[u8], mode: u32) -> io::Result<Self> {
         append(&mut self.layer, path, content, mode)?;
         Ok(self)
     }
 
-    /// Adds an empty folder.
+    /// Adds an empty directory.
     ///
     /// # Errors
-    /// As [`Image::file`].
+    /// The same as [`Image::file`].
     pub fn folder(mut self, path: &str, mode: u32) -> io::Result<Self> {
         let mut header = tar::Header::new_gnu();
         header.set_entry_type(tar::EntryType::Directory);
@@ -152,7 +153,7 @@ impl Image {
     /// Adds a symbolic link.
     ///
     /// # Errors
-    /// As [`Image::file`].
+    /// The same as [`Image::file`].
     pub fn link(mut self, path: &str, target: &str) -> io::Result<Self> {
         let mut header = tar::Header::new_gnu();
         header.set_entry_type(tar::EntryType::Symlink);
@@ -162,17 +163,17 @@ impl Image {
         Ok(self)
     }
 
-    /// Sets a field of its configuration, as `Env`, `Entrypoint`, `User`.
+    /// Sets a configuration field, such as `Env`, `Entrypoint` or `User`.
     #[must_use]
     pub fn set(mut self, field: &str, value: Value) -> Self {
         self.config[field] = value;
         self
     }
 
-    /// Writes it as an archive that `mesh image import` takes.
+    /// Writes the image as an archive for `mesh image import`.
     ///
     /// # Errors
-    /// Where the file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn write(self, path: &Path) -> io::Result<()> {
         let layer = self.layer.into_inner()?;
         let config = json!({
@@ -221,8 +222,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_archive_holds_what_its_index_names() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn archive_contains_all_indexed_blobs() {
+        let folder = tempfile::tempdir().expect("a directory");
         let path = folder.path().join("image.tar");
         let image = Image::new("example.local/a:1").file("a", b"content", 0o755).expect("a file");
         image.set("Entrypoint", json!(["/a"])).write(&path).expect("written");

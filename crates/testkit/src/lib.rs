@@ -1,3 +1,3 @@
-//! What tests and the demo are made with; no part of `mesh`.
+//! Helpers for tests and the demo. This crate is not part of the `mesh` binary.
 
 pub mod image;

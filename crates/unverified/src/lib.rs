@@ -1,6 +1,8 @@
-//! TLS of a client that believes every certificate: of probes, which ask whether somebody answers, of the proxy to pods, whose
-//! certificates nobody has signed, and towards registries that an administrator trusts as they are. Main function: [`builder`].
-//! What is said is hidden from who listens, not from who stands between.
+//! A TLS client configuration that accepts any server certificate. It protects against eavesdropping but not against a
+//! man in the middle.
+//!
+//! It is used for probes, which only check that a server responds, for the pod proxy, because pod certificates are not
+//! signed by a known CA, and for registries that an administrator has configured to skip verification.
 
 use std::sync::Arc;
 
@@ -13,16 +15,16 @@ use rustls::{
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 
-/// The settings; no protocol is offered.
+/// Returns the client configuration, with no client certificate and no ALPN protocols.
 #[must_use]
 pub fn client() -> Arc<ClientConfig> {
     Arc::new(builder().with_no_client_auth())
 }
 
-/// The same, for clients that may prove who they are.
+/// Returns a builder for clients that may add a client certificate.
 ///
 /// # Panics
-/// Never: the provider has suites for its own versions.
+/// Never panics, because the provider has cipher suites for its default protocol versions.
 #[must_use]
 pub fn builder() -> ConfigBuilder<ClientConfig, WantsClientCert> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());

@@ -1,5 +1,5 @@
-//! Throughput of the log on a real directory: `cargo run --release -p wal --example wal_bench -- [directory]`.
-//! 512-byte records, appended and synced in batches; CPU time is this process's, user and system.
+//! Measures the log's throughput on a real directory: `cargo run --release -p wal --example wal_bench -- [directory]`.
+//! It appends and syncs 512-byte records in batches. CPU time is this process's user and system time.
 
 use std::{path::PathBuf, sync::Arc, time::Instant};
 
@@ -8,7 +8,7 @@ use wal::{Config, FileDisk, Key, KeyId, KeyRing, Log, MemoryDisk, Record, system
 const RECORD: usize = 512;
 
 fn cpu_seconds() -> f64 {
-    let usage = nix::sys::resource::getrusage(nix::sys::resource::UsageWho::RUSAGE_SELF).expect("always given");
+    let usage = nix::sys::resource::getrusage(nix::sys::resource::UsageWho::RUSAGE_SELF).expect("getrusage succeeds");
     let seconds = |time: nix::sys::time::TimeVal| time.tv_sec() as f64 + time.tv_usec() as f64 / 1e6;
     seconds(usage.user_time()) + seconds(usage.system_time())
 }
@@ -36,13 +36,13 @@ fn main() {
     let directory = temporary.unwrap_or_else(|| std::env::temp_dir().join(format!("wal-bench-{}", std::process::id())));
     for (total, batch) in [(4_000, 1), (256_000, 64), (1_024_000, 1024)] {
         let disk = Arc::new(FileDisk::open(&directory).expect("a directory of its own"));
-        run("file, sealed, fsync", disk, total, batch);
+        run("file, encrypted, fsync", disk, total, batch);
         std::fs::remove_dir_all(&directory).expect("made by this program");
     }
-    run("sealing, checks alone", Arc::new(Sink(MemoryDisk::new(1))), 1_024_000, 64);
+    run("encryption only", Arc::new(Sink(MemoryDisk::new(1))), 1_024_000, 64);
 }
 
-/// Forgets what is written to segments: leaves the log's own work.
+/// A disk that discards segment writes, to measure only the log's own work.
 #[derive(Debug)]
 struct Sink(MemoryDisk);
 

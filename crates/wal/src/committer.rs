@@ -1,7 +1,7 @@
-//! Group commit: a thread that syncs the log and tells those who wait.
+//! Group commit: a thread that syncs the log and notifies waiters.
 //!
-//! Main type: [`Committer`]. While one sync runs, changes gather; the next sync takes them all. Simulations do
-//! without it and call [`Log::sync`].
+//! Changes accumulate while one sync runs, and the next sync covers them all. Simulations call [`Log::sync`] directly
+//! instead.
 
 use std::{collections::VecDeque, io, sync::Arc, thread::JoinHandle, time::Duration};
 
@@ -9,13 +9,13 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::log::{Log, Position, SyncError};
 
-/// How long a full disk is left alone before the next try: soon enough that nobody notices room being made.
+/// Retry interval on a full disk, short enough that freed space is used without a noticeable delay.
 const FULL_RETRY: Duration = Duration::from_millis(100);
 
-/// Told once, from the committer's thread or the caller's: keep it short.
+/// Called once, on the committer's thread or the caller's. Keep it short.
 pub type Callback = Box<dyn FnOnce(Result<(), SyncError>) + Send>;
 
-/// Owns the thread; dropping it syncs what waits and ends the thread.
+/// Owns the commit thread. Dropping it syncs pending changes and stops the thread.
 #[derive(Debug)]
 pub struct Committer {
     shared: Arc<Shared>,
@@ -24,7 +24,7 @@ pub struct Committer {
 
 struct Shared {
     log: Arc<Log>,
-    /// Bounded by the log's `pending_bytes`: each waits for a change that is not durable.
+    /// Bounded by the log's `pending_bytes`, because each waiter belongs to an unsynced change.
     queue: Mutex<Queue>,
     changed: Condvar,
 }
@@ -37,7 +37,7 @@ impl std::fmt::Debug for Shared {
 
 #[derive(Default)]
 struct Queue {
-    /// In no order: callers race between change and call.
+    /// Unordered, because callers race between making a change and registering here.
     waiting: VecDeque<(Position, Callback)>,
     stop: bool,
 }
@@ -46,7 +46,7 @@ impl Committer {
     /// Starts the thread.
     ///
     /// # Errors
-    /// The system's, where it gives no thread.
+    /// Fails if the thread cannot be spawned.
     pub fn start(log: Arc<Log>) -> io::Result<Self> {
         let shared = Arc::new(Shared { log, queue: Mutex::default(), changed: Condvar::new() });
         let runner = shared.clone();
@@ -54,8 +54,8 @@ impl Committer {
         Ok(Self { shared, thread: Some(thread) })
     }
 
-    /// Calls back once `position` is durable or the log has failed. A full disk delays the call until there is room;
-    /// see [`Log::is_full`].
+    /// Calls `callback` once `position` is durable or the log has failed. A full disk delays the call until there is
+    /// space; see [`Log::is_full`].
     pub fn when_durable(&self, position: Position, callback: Callback) {
         if position <= self.shared.log.durable() {
             return callback(Ok(()));
@@ -64,10 +64,10 @@ impl Committer {
         self.shared.changed.notify_one();
     }
 
-    /// Waits until `position` is durable.
+    /// Blocks until `position` is durable.
     ///
     /// # Errors
-    /// [`SyncError`]
+    /// See [`SyncError`].
     pub fn wait(&self, position: Position) -> Result<(), SyncError> {
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
         self.when_durable(position, Box::new(move |result| drop(sender.send(result))));
@@ -93,7 +93,7 @@ impl Shared {
                 while queue.waiting.is_empty() && !queue.stop {
                     if self.log.is_full() {
                         self.changed.wait_for(&mut queue, FULL_RETRY);
-                        break; // a sync finds out whether there is room again
+                        break; // The next sync finds out whether there is space again.
                     }
                     self.changed.wait(&mut queue);
                 }
@@ -110,7 +110,7 @@ impl Shared {
         }
     }
 
-    /// Calls those whose position is meant, outside the lock.
+    /// Runs the callbacks whose position matches, outside the lock.
     fn tell(&self, meant: impl Fn(Position) -> bool, result: &Result<(), SyncError>) {
         let waiting = std::mem::take(&mut self.queue.lock().waiting);
         let (told, left): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|(position, _)| meant(*position));

@@ -1,63 +1,66 @@
-//! What is wrong with a data directory, said so that a person knows the file and the place.
+//! Errors for a corrupted or unreadable log directory, which name the file and offset.
 
 use crate::disk::DiskError;
 use crate::envelope::{FileHeader, FileKey, FileKind, HeaderFault, VERSION};
 use crate::keys::{KeyId, KeyRing};
 
-/// Bytes that were durable once and are no longer what they were.
+/// Corruption of data that was once durable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{file} is damaged at byte {offset}{}: {what}", index.map(|i| format!(" (log index {i})")).unwrap_or_default())]
 pub struct Damage {
-    /// The file.
+    /// The affected file.
     pub file: String,
-    /// First byte of the record, or header, that is no good.
+    /// Offset of the corrupted record or header.
     pub offset: u64,
-    /// Index of the log record there, where known.
+    /// Log index of that record, if known.
     pub index: Option<u64>,
     /// What is wrong.
     pub what: &'static str,
 }
 
-/// Why a log or a snapshot cannot be opened. Nothing was changed.
+/// An error while opening a log or a snapshot. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Acknowledged data is lost or rotten.
+    /// Acknowledged data is lost or corrupted.
     #[error(transparent)]
     Damaged(#[from] Damage),
-    /// The file was sealed with a key that the ring does not have.
+    /// The file is encrypted with a key that is not in the key ring.
     #[error(
-        "{file} is sealed with key {key}, which is not among this node's keys; restore the key file that belongs to this data directory"
+        "{file} is encrypted with key {key}, which is not among this node's keys; restore the key file that \
+         belongs to this data directory"
     )]
     UnknownKey {
-        /// The file.
+        /// The affected file.
         file: String,
-        /// The key it names.
+        /// The key ID in its header.
         key: KeyId,
     },
-    /// The ring has a key of that name, but it is another one.
+    /// The key ring has a different key under that ID.
     #[error(
-        "{file} does not open with key {key}: the key file does not belong to this data directory; restore the one that does"
+        "{file} cannot be decrypted with key {key}: the key file does not belong to this data directory; \
+         restore the one that does"
     )]
     WrongKey {
-        /// The file.
+        /// The affected file.
         file: String,
-        /// The key it names.
+        /// The key ID in its header.
         key: KeyId,
     },
-    /// Written by a newer version.
+    /// The file was written by a newer release.
     #[error(
-        "{file} has format version {found}, this program reads up to {VERSION}; run the version of mesh that wrote it, or a newer one"
+        "{file} has format version {found}, this release reads up to {VERSION}; run the version of mesh that \
+         wrote it, or a newer one"
     )]
     UnknownVersion {
-        /// The file.
+        /// The affected file.
         file: String,
-        /// Its version.
+        /// Its format version.
         found: u8,
     },
-    /// Something that no version of the log writes.
-    #[error("{file} does not belong in the data directory; move it away, or name another directory")]
+    /// The directory holds a file that the log never writes.
+    #[error("{file} does not belong in the data directory; move it away, or choose another directory")]
     UnknownFile {
-        /// Its name.
+        /// The file's name.
         file: String,
     },
     /// The disk failed.
@@ -65,7 +68,7 @@ pub enum OpenError {
     Disk(#[from] DiskError),
 }
 
-/// Checks a file's header and derives its key.
+/// Verifies a file's header and derives its key.
 pub(crate) fn open_header(
     keys: &KeyRing,
     file: &str,

@@ -1,143 +1,145 @@
-//! What the log needs of a disk: a flat directory of files, with every way of failing told apart.
+//! The disk abstraction: a flat directory of files, with distinct errors for each failure mode.
 //!
-//! Main type: [`Disk`]. Implemented by [`crate::FileDisk`] (a real directory) and [`crate::MemoryDisk`] (faults on
-//! demand). Semantics are POSIX's weakest: a write may be lost or torn until [`Disk::sync`] of that file, a
-//! created, renamed or removed name until [`Disk::sync_directory`]. Names are plain file names, never paths.
+//! Implemented by [`crate::FileDisk`] (a real directory) and [`crate::MemoryDisk`] (fault injection). It has the
+//! weakest POSIX semantics: a write may be lost or torn until that file's [`Disk::sync`], and a create, rename or
+//! removal until [`Disk::sync_directory`]. Names are plain file names, never paths.
 
 use std::{fmt::Debug, io, path::PathBuf, sync::Arc};
 
-/// Why a disk operation failed.
+/// A failed disk operation.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
-    /// No room is left; the operation may have been done in part. Works again once there is room.
+    /// The disk is full, and the operation may be partly done. It can be retried once there is space.
     #[error("no space is left on the disk while writing {name}")]
     Full {
         /// The file being written.
         name: String,
     },
-    /// There is no such file.
+    /// The file does not exist.
     #[error("{name} does not exist")]
     NotFound {
-        /// The file asked for.
+        /// The requested file.
         name: String,
     },
-    /// The file to create is there already.
+    /// The file to create already exists.
     #[error("{name} exists already")]
     Exists {
         /// The file to create.
         name: String,
     },
-    /// The name is not one plain file name.
+    /// The name is not a plain file name.
     #[error("{name:?} is not a plain file name")]
     BadName {
-        /// The refused name.
+        /// The rejected name.
         name: String,
     },
-    /// Another process, or another part of this one, has the directory open.
-    #[error("data directory {} is in use by another process; stop that process or name another directory", directory.display())]
+    /// The directory is locked by this or another process.
+    #[error("data directory {} is in use by another process; stop that process or choose another directory", directory.display())]
     Locked {
         /// The directory.
         directory: PathBuf,
     },
-    /// The operating system refused or the device failed.
+    /// An operating system or device error.
     #[error("{operation} {name}")]
     Io {
-        /// What was tried: `open`, `read`, `write`, `sync` ...
+        /// The failed operation, such as `open`, `read`, `write` or `sync`.
         operation: &'static str,
         /// The file or directory.
         name: String,
-        /// What the system said.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// The (simulated) machine is without power.
+    /// The simulated machine has lost power.
     #[error("the power is off")]
     Off,
 }
 
-/// A file opened for reading. It stays readable to its end when its name is removed or given to another file, until the
-/// last handle on it is dropped; its room is taken until then.
+/// A file opened for reading. It stays readable, and keeps its disk space, after it is removed or replaced, until the
+/// last handle is dropped.
 pub trait OpenFile: Debug + Send + Sync {
-    /// Length in bytes.
+    /// Returns the length in bytes.
     ///
     /// # Errors
-    /// The system's.
+    /// Fails on an I/O error.
     fn length(&self) -> Result<u64, DiskError>;
 
-    /// As [`Disk::read_at`].
+    /// Like [`Disk::read_at`].
     ///
     /// # Errors
-    /// The system's.
+    /// Fails on an I/O error.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<usize, DiskError>;
 }
 
-/// A flat directory of files. Calls may come from several threads; each call is atomic towards the others.
+/// A flat directory of files. It may be called from several threads, and each call is atomic with respect to the
+/// others.
 pub trait Disk: Debug + Send + Sync {
-    /// Makes an empty file, readable by its owner alone.
+    /// Creates an empty file that only its owner can read.
     ///
     /// # Errors
-    /// [`DiskError::Exists`] where the name is taken.
+    /// Returns [`DiskError::Exists`] if the name is taken.
     fn create(&self, name: &str) -> Result<(), DiskError>;
 
-    /// Length of a file in bytes.
+    /// Returns a file's length in bytes.
     ///
     /// # Errors
-    /// [`DiskError::NotFound`] and the system's.
+    /// Returns [`DiskError::NotFound`] or an I/O error.
     fn length(&self, name: &str) -> Result<u64, DiskError>;
 
-    /// Writes all of `bytes` at `offset`, which is at most the file's length. Not durable before [`Disk::sync`].
+    /// Writes all of `bytes` at `offset`, which must not exceed the file's length. Not durable until [`Disk::sync`].
     ///
     /// # Errors
-    /// [`DiskError::Full`] where a part may have been written; [`DiskError::NotFound`] and the system's.
+    /// Returns [`DiskError::Full`], possibly after a partial write, [`DiskError::NotFound`] or an I/O error.
     fn write_at(&self, name: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
 
-    /// Fills `buffer` from `offset`; returns how many bytes there were, fewer only at the file's end.
+    /// Fills `buffer` from `offset` and returns the byte count, which is short only at the end of the file.
     ///
     /// # Errors
-    /// [`DiskError::NotFound`] and the system's.
+    /// Returns [`DiskError::NotFound`] or an I/O error.
     fn read_at(&self, name: &str, offset: u64, buffer: &mut [u8]) -> Result<usize, DiskError>;
 
     /// Opens a file for reading.
     ///
     /// # Errors
-    /// [`DiskError::NotFound`] and the system's.
+    /// Returns [`DiskError::NotFound`] or an I/O error.
     fn open(&self, name: &str) -> Result<Arc<dyn OpenFile>, DiskError>;
 
-    /// Sets this much room aside, so that nobody else's files take it; less than before gives the difference back.
-    /// Returns the bytes that are set aside now: as before, where there is no room for more. Kept over restarts.
+    /// Reserves `bytes` of disk space, so that other files cannot take it. A smaller amount releases the difference.
+    /// Returns the reserved amount, which is unchanged if there is no space for more. The reservation survives
+    /// restarts.
     ///
     /// # Errors
-    /// The system's, but not [`DiskError::Full`].
+    /// Fails on an I/O error, but never with [`DiskError::Full`].
     fn set_aside(&self, bytes: u64) -> Result<u64, DiskError>;
 
-    /// Makes the file's content durable. After a failure nothing is known about what was written since the last
-    /// success, not even if a second call succeeds.
+    /// Makes the file's content durable. After a failure, the state of everything written since the last successful
+    /// sync is unknown, even if a second call succeeds.
     ///
     /// # Errors
-    /// [`DiskError::NotFound`] and the system's.
+    /// Returns [`DiskError::NotFound`] or an I/O error.
     fn sync(&self, name: &str) -> Result<(), DiskError>;
 
-    /// Gives a file another name, in place of a file that has it.
+    /// Renames a file, replacing any file with the new name.
     ///
     /// # Errors
-    /// [`DiskError::NotFound`] and the system's.
+    /// Returns [`DiskError::NotFound`] or an I/O error.
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError>;
 
     /// Removes a file.
     ///
     /// # Errors
-    /// [`DiskError::NotFound`] and the system's.
+    /// Returns [`DiskError::NotFound`] or an I/O error.
     fn remove(&self, name: &str) -> Result<(), DiskError>;
 
-    /// All names, in no order.
+    /// Lists all file names, in no particular order.
     ///
     /// # Errors
-    /// The system's.
+    /// Fails on an I/O error.
     fn list(&self) -> Result<Vec<String>, DiskError>;
 
-    /// Makes created, renamed and removed names durable.
+    /// Makes creations, renames and removals durable.
     ///
     /// # Errors
-    /// The system's.
+    /// Fails on an I/O error.
     fn sync_directory(&self) -> Result<(), DiskError>;
 }

@@ -1,21 +1,21 @@
-//! The sealed format shared by log segments and snapshots. **Fixed early**: version 1 is read for ever.
+//! The encrypted file format of log segments and snapshots. Version 1 must stay readable.
 //!
-//! Main type: [`FileKey`]. A file is a [`FileHeader`] (64 bytes, in clear) and frames; a frame is a header (48 bytes,
-//! in clear), the ciphertext, and its 16-byte tag. All integers are little-endian.
+//! A file is a plaintext [`FileHeader`] (64 bytes) followed by frames. A frame is a plaintext header (48 bytes), the
+//! ciphertext and a 16-byte tag. All integers are little-endian.
 //!
-//! **Why no nonce ever repeats.** Every file has a key of its own, HKDF-SHA256 of the ring's key, 32 random bytes of
-//! salt and the file's header (so also its kind and number). The nonce is the frame's sequence number within the
-//! file. A file's key lives only in the process that made the file: nobody appends to a file after a restart, and a
-//! sequence number is taken once, when the frame is sealed into memory. A failed or partial write is repeated with
-//! the very same ciphertext at the same place. Nothing is ever cut off and written anew: truncating the log is one
-//! more frame, and after a torn tail the log goes on in the next file, under another salt.
+//! **Nonces never repeat.** Each file has its own key, derived with HKDF-SHA256 from the key ring's key, 32 random
+//! bytes of salt and the file header, which includes the file's kind and number. The nonce is the frame's sequence
+//! number in the file. Only the process that created a file writes to it, so nothing is appended after a restart, and
+//! each sequence number is used once, when the frame is encrypted in memory. A failed or partial write is repeated with
+//! the same ciphertext at the same offset. Nothing is ever overwritten with new content: a log truncation is one more
+//! frame, and after a torn tail the log continues in the next file with a new salt.
 //!
-//! **Why no frame can be moved.** The key binds a frame to its file; nonce and additional data bind it to its place
-//! (sequence and offset) and to every field of its header.
+//! **Frames cannot be moved.** The key binds a frame to its file. The nonce and associated data bind it to its sequence
+//! number, its offset and every field of its header.
 //!
-//! **Two checksums** (crc32c, seeded by the salt) tell damage from a wrong key: a frame whose checksums hold and
-//! whose tag does not was sealed under another key. The header's checksum does not cover the body, so that a frame
-//! with a damaged body still says where the next one starts.
+//! **Two checksums** (crc32c, seeded by the salt) distinguish corruption from a wrong key: a frame with valid checksums
+//! and an invalid tag was encrypted with another key. The header's checksum does not cover the body, so a frame with a
+//! corrupted body still shows where the next one starts.
 
 use ring::{
     aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey},
@@ -24,33 +24,34 @@ use ring::{
 
 use crate::keys::{Key, KeyId, Salt};
 
-/// The format this code writes, and the newest it reads.
+/// The format version that is written, and the newest that is read.
 pub(crate) const VERSION: u8 = 1;
-/// Bytes of a file's header, in every version; the last four are its crc32c.
+/// Size of a file header in every version. Its last four bytes are its crc32c.
 pub(crate) const FILE_HEADER: usize = 64;
-/// Bytes of a frame's header.
+/// Size of a frame header.
 pub(crate) const FRAME_HEADER: usize = 48;
-/// Bytes a frame adds to its payload.
+/// Bytes that a frame adds to its payload.
 pub(crate) const FRAME_OVERHEAD: usize = FRAME_HEADER + TAG;
-/// Largest payload of one frame. Ten times the largest API body (3 MiB); bounds what a damaged length can ask for.
+/// Maximum payload of one frame: ten times the largest API body (3 MiB). It bounds the allocation for a corrupted
+/// length.
 pub const MAX_PAYLOAD: usize = 32 << 20;
 
 const TAG: usize = 16;
 const FILE_MAGIC: [u8; 8] = *b"MESHWAL\0";
 pub(crate) const FRAME_MAGIC: [u8; 4] = *b"mWf\xA5";
-/// The one cipher of version 1: AES-256-GCM.
+/// The only cipher of version 1: AES-256-GCM.
 const CIPHER: u8 = 1;
-/// Named in the key derivation, so that the ring's key may serve other purposes under other names.
+/// HKDF context, so that the same master key can serve other purposes.
 const PURPOSE: &[u8] = b"mesh wal envelope 1";
 
-/// What a file is for.
+/// The type of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FileKind {
     Log = 1,
     Snapshot = 2,
 }
 
-/// What opens every file.
+/// The header at the start of every file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FileHeader {
     pub(crate) kind: FileKind,
@@ -60,7 +61,7 @@ pub(crate) struct FileHeader {
     pub(crate) salt: Salt,
 }
 
-/// Why a file's header is no good.
+/// The reason why a file header is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HeaderFault {
     Damaged,
@@ -82,7 +83,7 @@ impl FileHeader {
         bytes
     }
 
-    /// Reads a header that a file of this kind and number must have.
+    /// Decodes a header and checks that it has this kind and number.
     pub(crate) fn decode(bytes: &[u8], kind: FileKind, number: u64) -> Result<Self, HeaderFault> {
         let bytes: &[u8; FILE_HEADER] =
             bytes.get(..FILE_HEADER).and_then(|b| b.try_into().ok()).ok_or(HeaderFault::Damaged)?;
@@ -101,38 +102,38 @@ impl FileHeader {
     }
 }
 
-/// A frame's header, in clear. Readers trust nothing of it before the tag is checked.
+/// A frame's plaintext header. It must not be trusted until the tag is verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Frame {
     pub(crate) kind: u8,
-    /// Bytes of the payload.
+    /// Payload size in bytes.
     pub(crate) length: u32,
-    /// Place in the file, from 0; the nonce.
+    /// Position in the file, counting from 0. Used as the nonce.
     pub(crate) sequence: u64,
-    /// What the kind makes of it; the record's index mostly.
+    /// Depends on the kind. Usually the record's log index.
     pub(crate) index: u64,
-    /// The file was durable up to this offset when the frame was sealed.
+    /// The offset up to which the file was durable when the frame was encrypted.
     pub(crate) synced: u64,
     body_crc: u32,
 }
 
 impl Frame {
-    /// Bytes in the file, header and tag included.
+    /// Returns the size in the file, including header and tag.
     pub(crate) fn size(&self) -> usize {
         FRAME_OVERHEAD + self.length as usize
     }
 }
 
-/// Why a frame cannot be opened.
+/// The reason why a frame cannot be decrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FrameFault {
-    /// Checksums do not hold, or bytes are missing.
+    /// A checksum is invalid, or bytes are missing.
     Damaged,
-    /// Checksums hold, the tag does not: another key, or a moved frame.
+    /// The checksums are valid but the tag is not, because of a wrong key or a moved frame.
     Forged,
 }
 
-/// A file's own key, with the checksum seed.
+/// A file's derived key and checksum seed.
 pub(crate) struct FileKey {
     key: LessSafeKey,
     seed: u32,
@@ -154,12 +155,12 @@ impl FileKey {
         Self { key: LessSafeKey::new(UnboundKey::from(okm)), seed: crc32c::crc32c(&header.salt) }
     }
 
-    /// Appends a frame to `out`, which will be in the file at `offset`. `frame` gives kind, sequence, index and
-    /// synced.
+    /// Encrypts `payload` and appends the frame to `out`. `meta` provides the header fields and the frame's offset in
+    /// the file.
     pub(crate) fn seal(&self, place: Place, payload: &[u8], out: &mut Vec<u8>) {
         let start = out.len();
         out.reserve(FRAME_OVERHEAD + payload.len());
-        let length = u32::try_from(payload.len()).expect("callers keep to MAX_PAYLOAD");
+        let length = u32::try_from(payload.len()).expect("callers stay within MAX_PAYLOAD");
         let mut header = place.header(length);
         out.extend_from_slice(&header);
         out.extend_from_slice(payload);
@@ -179,7 +180,7 @@ impl FileKey {
         out[start..start + FRAME_HEADER].copy_from_slice(&header);
     }
 
-    /// Reads the header at the start of `bytes`; `None` where its checksum does not hold.
+    /// Parses the frame header at the start of `bytes`. Returns `None` if its checksum is invalid.
     pub(crate) fn header(&self, bytes: &[u8]) -> Option<Frame> {
         let bytes = bytes.get(..FRAME_HEADER)?;
         if bytes[..4] != FRAME_MAGIC || crc32c::crc32c_append(self.seed, &bytes[..44]) != u32_at(bytes, 44) {
@@ -196,8 +197,8 @@ impl FileKey {
         (frame.length as usize <= MAX_PAYLOAD).then_some(frame)
     }
 
-    /// Checks and opens the frame at the start of `bytes`, which are the file's from `offset`; decrypts in place
-    /// and returns the payload's place within `bytes`. On an error `bytes` are as they were, or of no use.
+    /// Verifies the frame at the start of `bytes`, which were read from `offset`, and decrypts it in place. Returns the
+    /// header and the payload. After an error, `bytes` may have been modified.
     pub(crate) fn open<'a>(&self, offset: u64, bytes: &'a mut [u8]) -> Result<(Frame, &'a [u8]), FrameFault> {
         let frame = self.header(bytes).ok_or(FrameFault::Damaged)?;
         let (header, rest) = bytes.split_at_mut(FRAME_HEADER);
@@ -213,7 +214,7 @@ impl FileKey {
     }
 }
 
-/// Where a frame goes and what it says.
+/// A frame's header fields and its offset in the file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Place {
     pub(crate) kind: u8,
@@ -242,7 +243,7 @@ fn nonce(sequence: u64) -> Nonce {
     Nonce::assume_unique_for_key(bytes)
 }
 
-/// Offset and header without its checksums.
+/// Returns the associated data: the offset and the header without its checksums.
 fn additional(offset: u64, header: &[u8]) -> [u8; 48] {
     let mut bytes = [0; 48];
     bytes[..8].copy_from_slice(&offset.to_le_bytes());

@@ -1,7 +1,7 @@
-//! A [`Disk`] that is a directory of the machine's file system.
+//! A [`Disk`] backed by a real directory.
 //!
-//! Main type: [`FileDisk`]. The directory is 0700, files are 0600, names are plain file names beneath it. An
-//! advisory lock keeps a second process out. Files stay open between calls. Room is set aside as a file of its own.
+//! The directory has mode 0700 and its files 0600. An advisory lock keeps out a second process. Files stay open between
+//! calls. Disk space is reserved with a dedicated file.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
@@ -15,10 +15,10 @@ use parking_lot::Mutex;
 use crate::disk::{Disk, DiskError, OpenFile};
 use crate::names;
 
-/// Files kept open: the segments that replication reads at once are fewer.
+/// Maximum open files, more than the segments that replication reads concurrently.
 const OPEN_FILES: usize = 64;
 
-/// A locked directory; unlocked when dropped, or when the process ends however it ends.
+/// A locked directory. The lock is released on drop or when the process exits.
 #[derive(Debug)]
 pub struct FileDisk {
     root: PathBuf,
@@ -28,10 +28,10 @@ pub struct FileDisk {
 }
 
 impl FileDisk {
-    /// Opens and locks the directory, making it (and its parents) where it is not there.
+    /// Opens and locks the directory, creating it and its parents if needed.
     ///
     /// # Errors
-    /// [`DiskError::Locked`] where another process has it, and the system's.
+    /// Returns [`DiskError::Locked`] if another process holds the lock, or an I/O error.
     pub fn open(root: &Path) -> Result<Self, DiskError> {
         let name = root.display().to_string();
         let failed = |operation| move |error| failure(operation, &root.display().to_string(), error);
@@ -96,7 +96,7 @@ impl Disk for FileDisk {
     }
 
     fn set_aside(&self, bytes: u64) -> Result<u64, DiskError> {
-        let failed = |error| failure("set room aside in", names::RESERVE, error);
+        let failed = |error| failure("reserve space in", names::RESERVE, error);
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(0o600).custom_flags(nix::libc::O_NOFOLLOW);
         let file = options.open(self.root.join(names::RESERVE)).map_err(failed)?;
@@ -106,9 +106,9 @@ impl Disk for FileDisk {
         }
         match posix_fallocate(&file, 0, i64::try_from(bytes).unwrap_or(i64::MAX)) {
             Ok(()) => Ok(bytes),
-            // A part may have been allocated.
+            // Release any partial allocation.
             Err(Errno::ENOSPC | Errno::EDQUOT) => file.set_len(before).map(|()| before).map_err(failed),
-            // Some file systems cannot: nothing is set aside there, and a full disk is full at once.
+            // Some file systems cannot preallocate. They have no reserve, so a full disk stops writes immediately.
             Err(Errno::EOPNOTSUPP | Errno::EINVAL | Errno::ENOSYS) => Ok(bytes),
             Err(errno) => Err(failed(errno.into())),
         }
@@ -148,7 +148,7 @@ impl Disk for FileDisk {
     }
 }
 
-/// A file whose name may be gone.
+/// An open file that may have been removed.
 #[derive(Debug)]
 struct Opened {
     file: Arc<File>,

@@ -1,13 +1,13 @@
-//! The keys under which log and snapshots are sealed, and the salts that make each file's own key.
+//! The keys that encrypt the log and snapshots, and the salts from which per-file keys are derived.
 //!
-//! Main type: [`KeyRing`]. Keys are given by the caller (each node has a disk key of its own); nothing here
-//! stores or makes them. Neither [`Key`] nor [`KeyRing`] shows a secret in `Debug`.
+//! The caller provides the keys; each node has its own disk key. This module neither generates nor stores them. `Debug`
+//! never prints a secret.
 
 use std::{collections::BTreeMap, fmt};
 
 use ring::rand::{SecureRandom, SystemRandom};
 
-/// Names a key of a [`KeyRing`]; stored in every file, in clear.
+/// Identifies a key in a [`KeyRing`]. Stored in plain text in every file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyId(pub u32);
 
@@ -22,7 +22,7 @@ impl fmt::Display for KeyId {
 pub struct Key([u8; 32]);
 
 impl Key {
-    /// Takes the secret.
+    /// Wraps a secret.
     #[must_use]
     pub fn new(secret: [u8; 32]) -> Self {
         Self(secret)
@@ -39,7 +39,7 @@ impl fmt::Debug for Key {
     }
 }
 
-/// The key that new files are sealed with, and all that old files may need.
+/// The key for new files, and any keys that old files may need.
 #[derive(Clone, Debug)]
 pub struct KeyRing {
     active: KeyId,
@@ -47,40 +47,40 @@ pub struct KeyRing {
 }
 
 impl KeyRing {
-    /// A ring of one key, which seals new files.
+    /// Creates a key ring with one key, which encrypts new files.
     #[must_use]
     pub fn new(active: KeyId, key: Key) -> Self {
         Self { active, keys: BTreeMap::from([(active, key)]) }
     }
 
-    /// Adds a key that old files may be sealed with.
+    /// Adds a key that old files may be encrypted with.
     #[must_use]
     pub fn with_old(mut self, id: KeyId, key: Key) -> Self {
         self.keys.entry(id).or_insert(key);
         self
     }
 
-    /// The key that seals new files.
+    /// Returns the key that encrypts new files.
     #[must_use]
     pub fn active(&self) -> (KeyId, &Key) {
         (self.active, &self.keys[&self.active])
     }
 
-    /// The key of that name.
+    /// Returns the key with this ID.
     #[must_use]
     pub fn get(&self, id: KeyId) -> Option<&Key> {
         self.keys.get(&id)
     }
 }
 
-/// A file's own random 32 bytes; must never repeat under one key.
+/// A file's 32 random bytes. It must never repeat under one key.
 pub type Salt = [u8; 32];
 
-/// Where salts come from: the system's randomness in production, a seed in a simulation. `None` says that there is
-/// no randomness now; no file is made then.
+/// A source of salts: the system's generator in production, or a seeded one in simulations. If it returns `None`, no
+/// file is created.
 pub type Salts = Box<dyn FnMut() -> Option<Salt> + Send>;
 
-/// Salts from the operating system's randomness.
+/// Returns salts from the operating system's random number generator.
 #[must_use]
 pub fn system_salts() -> Salts {
     let random = SystemRandom::new();

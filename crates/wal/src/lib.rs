@@ -1,10 +1,11 @@
-//! Mesh's own durable files: a log of records with its metadata, and snapshots, over a [`Disk`] trait.
+//! A write-ahead log with its metadata, and snapshot files, on top of a [`Disk`] trait.
 //!
-//! Knows no Raft library, no runtime and no clock. [`Log`] is driven by hand ([`Log::sync`]) or by a thread
-//! ([`Committer`]); [`Snapshots`] streams chunks. Everything on disk is sealed (see `envelope.rs`), versioned and
-//! checksummed; [`MemoryDisk`] tears writes, lies about syncs, rots bits and fills up, all from a seed.
+//! The crate depends on no Raft library, async runtime or clock. A [`Log`] is synced manually ([`Log::sync`]) or by a
+//! thread ([`Committer`]). [`Snapshots`] are streamed in chunks. Everything on disk is encrypted (see `envelope.rs`),
+//! versioned and checksummed. [`MemoryDisk`] simulates torn writes, ignored syncs, bit rot and a full disk,
+//! deterministically from a seed.
 //!
-//! What a damaged file leads to is told in [`log`].
+//! See [`log`] for how corruption is handled.
 
 pub mod committer;
 pub mod damage;

@@ -1,26 +1,27 @@
-//! An append-only log of indexed records, with a vote and marks beside them, in sealed segment files.
+//! An append-only log of indexed records, with a vote and marks, stored in encrypted segment files.
 //!
-//! Main type: [`Log`]. Follows the persistent state of the Raft paper (section 5.1, figure 2) but knows no Raft:
-//! votes, marks and payloads are bytes. Leaves out compaction (the caller purges) and threads ([`crate::Committer`]).
+//! It holds the persistent state of the Raft paper (section 5.1, figure 2), but votes, marks and payloads are opaque
+//! bytes. The caller decides when to purge, and [`crate::Committer`] provides the sync thread.
 //!
 //! **Everything is one sequence of frames.** Records, truncations, purges, votes and marks are appended to the same
-//! file in the order of the calls, so one sync makes all of them durable and a crash leaves a prefix of them (also
-//! the first records of a batch). No byte in use is written over or cut off. A segment opens with a checkpoint of all that is not a record, so earlier
-//! segments without live records can go. A segment file appears whole, under its name, after the one before it is
-//! durable; its checkpoint says where that one ends.
+//! file in call order. One sync therefore makes all of them durable, and a crash leaves a prefix, which may end within
+//! a batch. Data in use is never overwritten or truncated. Each segment starts with a checkpoint of all state other
+//! than records, so earlier segments without live records can be deleted. A segment file appears atomically, after its
+//! predecessor is durable, and its checkpoint says where that one ends.
 //!
-//! **Damage.** What fails its checks is told apart so:
-//! - In a segment with a successor: acknowledged, so the log refuses to open.
-//! - In the last segment before the *durable mark*: refuses. The mark is the highest of `log.mark` (written after
-//!   each sync that leaves nothing waiting) and the `synced` field of any sound frame of the segment, also of those
-//!   after the damage (every frame says up to where the file was durable when it was sealed).
-//! - In the last segment past the durable mark: a tail that was never acknowledged as far as can be known. It is
-//!   cut, with all that follows it, and reported as [`CutTail`].
+//! **Corruption** is handled by where it occurs:
 //!
-//! So rot or loss of an acknowledged record is taken for a torn tail only if no later sync's frame is in the file
-//! *and* `log.mark` is older than the record too: it was among the last synced before a power cut, the mark had not
-//! reached the disk by itself, and the record rotted as well. A disk that lies about syncs is found out whenever
-//! the mark or a later frame survives what was lost; not when all are lost alike.
+//! - In a segment with a successor: the data was acknowledged, so opening fails.
+//! - In the last segment before the *durable mark*: opening fails. The mark is the maximum of `log.mark`, which is
+//!   written after each sync that leaves nothing pending, and the `synced` field of every valid frame in the segment,
+//!   including frames after the corruption.
+//! - In the last segment after the durable mark: as far as can be known, this tail was never acknowledged. It is
+//!   discarded with everything after it, and reported as [`CutTail`].
+//!
+//! A corrupted or lost acknowledged record is thus mistaken for a torn tail only if the file has no frame from a later
+//! sync *and* `log.mark` is older than the record. That requires a record from the last sync before a power cut, a mark
+//! that had not reached the disk, and corruption of that record. A disk that ignores syncs is detected if the mark or a
+//! later frame survives, but not if they are all lost together.
 
 mod handle;
 mod pending;
@@ -41,41 +42,42 @@ use bytes::Bytes;
 use crate::damage::Damage;
 use crate::disk::DiskError;
 
-/// Largest vote or mark, in bytes. They are ids of a few dozen bytes; every segment's checkpoint holds three.
+/// Maximum size of a vote or mark, in bytes. They are IDs of a few dozen bytes, and every segment's checkpoint holds
+/// three.
 pub const MAX_MARK: usize = 64 << 10;
 
-/// One record.
+/// One log record.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Record {
-    /// Its number; each is one more than the one before.
+    /// The record's index, one more than that of the previous record.
     pub index: u64,
     /// Up to [`crate::MAX_PAYLOAD`] bytes.
     pub payload: Bytes,
 }
 
 impl fmt::Debug for Record {
-    /// Shows the size only: payloads hold secrets.
+    /// Shows only the size, because payloads contain secrets.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "Record({}, {} bytes)", self.index, self.payload.len())
     }
 }
 
-/// A point in the order of changes to a log since it was opened; a change is durable once [`Log::durable`] is at or
-/// past the position it returned.
+/// A sequence number of changes since the log was opened. A change is durable once [`Log::durable`] has reached the
+/// position that it returned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position(pub u64);
 
-/// Bounds of a log.
+/// Size limits of a log.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
-    /// A segment past this many bytes is followed by a new one before the next batch, so a segment may be longer
-    /// by one batch. Opening reads one segment at a time into memory. Purged records free whole segments.
+    /// A segment that exceeds this size is closed before the next batch, so it may be larger by one batch. Opening
+    /// reads one segment at a time into memory. Purging frees whole segments.
     pub segment_bytes: u64,
-    /// Payloads of the newest records kept in memory, so that replication does not read the disk.
+    /// Size of the cache of recent payloads, so that replication does not read from disk.
     pub cache_bytes: usize,
-    /// Bytes of changes that wait for a sync, not counting the last batch; more are refused.
+    /// Maximum unsynced bytes, not counting the last batch. Further changes are rejected.
     pub pending_bytes: usize,
-    /// Bytes set aside for what must be written on a full disk; see [`Log::is_full`].
+    /// Disk space reserved for what must be written on a full disk; see [`Log::is_full`].
     pub reserve_bytes: u64,
 }
 
@@ -85,68 +87,68 @@ impl Default for Config {
     }
 }
 
-/// Why a change was refused; nothing of it is in the log.
+/// The reason why a change was rejected. No part of it is in the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// The record does not follow the last one.
+    /// The record's index does not follow the last one.
     #[error("record {index} does not follow the log, which expects {expected}")]
     Gap {
-        /// The refused record.
+        /// The rejected index.
         index: u64,
-        /// What may come next.
+        /// The expected index.
         expected: u64,
     },
-    /// The record, vote or mark is over its bound.
-    #[error("{bytes} bytes are more than the {limit} that the log takes at once")]
+    /// The record, vote or mark exceeds its size limit.
+    #[error("{bytes} bytes exceed the log's limit of {limit} per record")]
     TooLarge {
-        /// Its size.
+        /// The actual size.
         bytes: usize,
-        /// The bound.
+        /// The size limit.
         limit: usize,
     },
-    /// The disk is full, and as many changes wait for room as may. Works again once there is room.
-    #[error("no space is left on the disk, {waiting} bytes wait for it")]
+    /// The disk is full and the unsynced data is at its limit. Retry once there is space.
+    #[error("no space is left on the disk, and {waiting} bytes are waiting to be written")]
     Full {
-        /// Bytes waiting.
+        /// Unsynced bytes.
         waiting: usize,
     },
-    /// Changes come faster than they are synced. Try again after a sync.
-    #[error("{waiting} bytes wait to be synced already")]
+    /// Changes arrive faster than they are synced. Retry after a sync.
+    #[error("{waiting} bytes are already waiting to be synced")]
     Backlog {
-        /// Bytes waiting.
+        /// Unsynced bytes.
         waiting: usize,
     },
-    /// There is no randomness for a new segment's salt.
-    #[error("the system gives no randomness for a new log segment")]
+    /// No random salt is available for a new segment.
+    #[error("no random bytes are available for a new log segment")]
     NoSalt,
     /// An earlier write failed; see [`SyncError::Failed`].
-    #[error("the log has failed before: {0}")]
+    #[error("the log failed earlier: {0}")]
     Failed(Arc<str>),
 }
 
-/// Why changes are not durable.
+/// A failed sync.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SyncError {
-    /// No room. The changes stay readable and wait; the next sync tries the same bytes at the same place again.
+    /// The disk is full. The changes stay readable, and the next sync writes the same bytes at the same offset.
     #[error("no space is left on the disk")]
     Full,
-    /// The device failed: what is on disk is unknown until the log is opened anew. Reads go on.
+    /// The device failed. The disk's contents are unknown until the log is reopened. Reads still work.
     #[error("the log cannot be written: {0}; replace the disk or restart to read what it holds")]
     Failed(Arc<str>),
 }
 
-/// Why records cannot be read.
+/// A failed read of records.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// They are gone: take a snapshot instead.
+    /// The records were purged. Use a snapshot instead.
     #[error("record {index} was purged, the log begins at {first}")]
     Purged {
-        /// The asked record.
+        /// The requested index.
         index: u64,
-        /// The first there is.
+        /// The first available index.
         first: u64,
     },
-    /// The file no longer holds what was written.
+    /// The file is corrupted.
     #[error(transparent)]
     Damaged(#[from] Damage),
     /// The disk failed.

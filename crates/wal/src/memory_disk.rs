@@ -1,8 +1,10 @@
-//! A [`Disk`] in memory, for tests and simulation: power cuts, torn writes, lying syncs, rot, and a full disk.
+//! An in-memory [`Disk`] for tests and simulations, with power cuts, torn writes, ignored syncs, bit rot and limited
+//! capacity.
 //!
-//! Main type: [`MemoryDisk`], a handle; clones share the machine. All chance comes from a seed given by the caller.
-//! After [`MemoryDisk::power_cut`] every handle is dead, as the process is; [`MemoryDisk::restart`] gives a live one
-//! on what survived: synced content, any part of what was not, and a prefix of the unsynced directory changes.
+//! A [`MemoryDisk`] is a handle, and clones share the same disk. All randomness comes from the caller's seed.
+//! [`MemoryDisk::power_cut`] invalidates every handle, as it would kill the process. [`MemoryDisk::restart`] returns a
+//! new handle to what survived: synced content, any part of the unsynced content, and a prefix of the unsynced
+//! directory changes.
 
 mod platter;
 
@@ -13,18 +15,18 @@ use parking_lot::Mutex;
 use crate::disk::{Disk, DiskError, OpenFile};
 use platter::{Chance, Platter};
 
-/// What the disk does wrong from now on.
+/// The faults to inject.
 #[derive(Clone, Default)]
 pub struct Faults {
-    /// Bytes of all files together; `None` has no end.
+    /// Total size of all files in bytes, or `None` for unlimited.
     pub capacity: Option<u64>,
-    /// Syncs answer yes and do nothing.
+    /// Syncs succeed without doing anything.
     pub lie_about_sync: bool,
-    /// Syncs answer with an I/O error and do nothing.
+    /// Syncs fail with an I/O error.
     pub fail_sync: bool,
-    /// The power goes in the middle of the change (write, sync, create, rename, remove) after this many more.
+    /// After this many more changes (write, sync, create, rename, remove), the power fails during the next one.
     pub power_cut_after: Option<u64>,
-    /// Called before each operation with its name, outside every lock: to count, to delay, to block.
+    /// Called with the operation's name before each operation, outside all locks, to count, delay or block it.
     pub hook: Option<Arc<dyn Fn(&'static str) + Send + Sync>>,
 }
 
@@ -40,10 +42,10 @@ impl fmt::Debug for Faults {
     }
 }
 
-/// A handle on a simulated machine's disk.
+/// A handle to a simulated machine's disk.
 #[derive(Clone, Debug)]
 pub struct MemoryDisk {
-    /// The boot this handle belongs to.
+    /// The boot that this handle belongs to.
     boot: u64,
     machine: Arc<Mutex<Machine>>,
 }
@@ -55,12 +57,12 @@ struct Machine {
     faults: Faults,
     chance: Chance,
     changes: u64,
-    /// Bytes of the capacity that are set aside.
+    /// Reserved bytes of the capacity.
     aside: u64,
 }
 
 impl MemoryDisk {
-    /// An empty disk whose chances follow from `seed`.
+    /// Creates an empty disk whose random behavior depends only on `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let machine = Machine {
@@ -74,22 +76,22 @@ impl MemoryDisk {
         Self { boot: 0, machine: Arc::new(Mutex::new(machine)) }
     }
 
-    /// Sets what goes wrong from now on.
+    /// Sets the faults to inject from now on.
     pub fn set_faults(&self, faults: Faults) {
         self.machine.lock().faults = faults;
     }
 
-    /// Cuts the power: all handles die, and what was not synced survives in whole, in part or not at all.
+    /// Cuts the power. All handles become invalid, and unsynced data survives fully, partly or not at all.
     pub fn power_cut(&self) {
         self.machine.lock().cut();
     }
 
-    /// Kills the process only: all handles die, nothing is lost.
+    /// Kills only the process. All handles become invalid, and no data is lost.
     pub fn kill(&self) {
         self.machine.lock().boot += 1;
     }
 
-    /// A live handle after [`Self::power_cut`] or [`Self::kill`]; a pending `power_cut_after` is forgotten.
+    /// Returns a new handle after [`Self::power_cut`] or [`Self::kill`], and cancels any pending `power_cut_after`.
     #[must_use]
     pub fn restart(&self) -> Self {
         let mut machine = self.machine.lock();
@@ -97,7 +99,7 @@ impl MemoryDisk {
         Self { boot: machine.boot, machine: self.machine.clone() }
     }
 
-    /// An independent copy of the machine as it is, for trying several fates of one state.
+    /// Returns an independent copy of the disk, for trying several outcomes from one state.
     #[must_use]
     pub fn fork(&self) -> Self {
         let machine = self.machine.lock();
@@ -112,7 +114,7 @@ impl MemoryDisk {
         Self { boot: machine.boot, machine: Arc::new(Mutex::new(copy)) }
     }
 
-    /// Like [`Self::fork`], with other chances.
+    /// Like [`Self::fork`], with a different seed.
     #[must_use]
     pub fn fork_with(&self, seed: u64) -> Self {
         let fork = self.fork();
@@ -120,31 +122,31 @@ impl MemoryDisk {
         fork
     }
 
-    /// Changes made so far: what [`Faults::power_cut_after`] counts.
+    /// Returns the number of changes so far, as counted by [`Faults::power_cut_after`].
     #[must_use]
     pub fn changes(&self) -> u64 {
         self.machine.lock().changes
     }
 
-    /// Bytes taken: by all files, those that are open only included, and what is set aside.
+    /// Returns the bytes in use: all files, including removed ones that are still open, plus the reserve.
     #[must_use]
     pub fn used(&self) -> u64 {
         let machine = self.machine.lock();
         machine.platter.used() + machine.aside
     }
 
-    /// The file's content as a reader sees it.
+    /// Returns a file's content as a reader sees it.
     #[must_use]
     pub fn content(&self, name: &str) -> Option<Vec<u8>> {
         self.machine.lock().platter.content(name).cloned()
     }
 
-    /// Replaces a file's content, durably: rot, a lost end, a file from elsewhere.
+    /// Durably replaces a file's content, to simulate corruption, truncation or a foreign file.
     pub fn overwrite(&self, name: &str, content: Vec<u8>) {
         self.machine.lock().platter.overwrite(name, content);
     }
 
-    /// Flips one bit, durably; nothing happens past the file's end.
+    /// Durably flips one bit. Does nothing beyond the end of the file.
     pub fn flip(&self, name: &str, byte: usize, bit: u8) {
         if let Some(mut content) = self.content(name)
             && let Some(target) = content.get_mut(byte)
@@ -154,7 +156,7 @@ impl MemoryDisk {
         }
     }
 
-    /// Looks, in a live process.
+    /// Runs an operation if this handle is still valid.
     fn look<T>(
         &self,
         what: &'static str,
@@ -171,7 +173,7 @@ impl MemoryDisk {
         body(&mut machine)
     }
 
-    /// Changes something; may be the one during which the power goes: then it may or may not be done.
+    /// Runs a mutating operation. If the power fails during it, it may or may not take effect.
     fn change(
         &self,
         what: &'static str,
@@ -184,7 +186,7 @@ impl MemoryDisk {
                 return body(machine);
             }
             if machine.chance.below(2) == 0 {
-                let _ = body(machine); // done, but nobody hears of it
+                let _ = body(machine); // It takes effect, but the caller sees an error.
             }
             machine.cut();
             Err(DiskError::Off)
@@ -272,13 +274,13 @@ impl Disk for MemoryDisk {
     }
 }
 
-/// A file of one boot whose name may be gone.
+/// A file opened during one boot, which may have been removed since.
 #[derive(Debug)]
 struct Opened {
     disk: MemoryDisk,
     name: String,
     inode: u64,
-    /// Keeps the content.
+    /// Keeps the content alive.
     _held: Arc<()>,
 }
 

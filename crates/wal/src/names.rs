@@ -1,19 +1,19 @@
-//! The one table of file names in a data directory: what belongs here, and what nobody knows.
+//! The file names that may appear in a log directory.
 
 use crate::disk::{Disk, DiskError};
 
-/// The lock that keeps a second process out.
+/// The lock file that keeps out a second process.
 pub(crate) const LOCK: &str = "lock";
-/// Where the log says how much of it is durable; see [`crate::log`].
+/// The durable mark; see [`crate::log`].
 pub(crate) const WITNESS: &str = "log.mark";
-/// Room set aside for when the disk is full. Named as what releases without it take for left over and leave alone.
+/// Reserved space for a full disk. The `.tmp` suffix makes older releases ignore it.
 pub(crate) const RESERVE: &str = "reserve.tmp";
-/// Ends the name of a file that is being written; removed when found at open.
+/// Suffix of a file that is being written. Leftovers are removed on open.
 const TEMPORARY: &str = ".tmp";
-/// Directories that file systems make by themselves.
+/// Directories that file systems create themselves.
 const FOREIGN: [&str; 1] = ["lost+found"];
 
-/// What a name in the data directory stands for.
+/// The kind of file that a name denotes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Name {
     Lock,
@@ -25,7 +25,7 @@ pub(crate) enum Name {
     Unknown,
 }
 
-/// Tells what a file is by its name.
+/// Classifies a file by its name.
 pub(crate) fn classify(name: &str) -> Name {
     match name {
         LOCK => Name::Lock,
@@ -47,12 +47,12 @@ pub(crate) fn snapshot(number: u64) -> String {
     format!("snapshot-{number:016x}.snap")
 }
 
-/// The name under which a file is written before it gets its own.
+/// Returns the name under which a file is written before it is renamed.
 pub(crate) fn temporary(name: &str) -> String {
     format!("{name}{TEMPORARY}")
 }
 
-/// Removes a file that may not be there.
+/// Removes a file if it exists.
 pub(crate) fn remove_if_there(disk: &dyn Disk, name: &str) -> Result<(), DiskError> {
     match disk.remove(name) {
         Err(DiskError::NotFound { .. }) => Ok(()),
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tells_every_name() {
+    fn classifies_every_name() {
         let cases = [
             ("lock", Name::Lock),
             ("log.mark", Name::Witness),

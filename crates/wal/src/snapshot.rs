@@ -1,11 +1,11 @@
-//! Snapshots: one file each, written and read as a stream of bounded chunks, whole or not there at all.
+//! Snapshot files, written atomically and streamed in bounded chunks.
 //!
-//! Main type: [`Snapshots`]. A snapshot is a frame of metadata, frames of content, and an end frame with the total,
-//! in the sealed format of `envelope.rs`. It is written under a temporary name, synced and renamed; the older ones
-//! go then. What a snapshot means is the caller's.
+//! A snapshot consists of a metadata frame, content frames, and an end frame with the total size, in the encrypted
+//! format of `envelope.rs`. It is written under a temporary name, synced and renamed, and then the older snapshots are
+//! deleted. Its content is opaque.
 //!
-//! A newest snapshot that does not pass its checks is an error, never a reason to take an older one: the log was
-//! purged on the strength of the newest. One that is being read goes on to its end, whatever takes its place meanwhile.
+//! If the newest snapshot fails verification, that is an error. An older one is never used instead, because the log was
+//! purged based on the newest. A reader can finish a snapshot even if it is replaced in the meantime.
 
 use std::sync::Arc;
 
@@ -17,11 +17,12 @@ use crate::envelope::{FILE_HEADER, FRAME_OVERHEAD, FileHeader, FileKey, FileKind
 use crate::keys::{KeyRing, Salts};
 use crate::names::{self, Name};
 
-/// Bytes of content per chunk: large enough that sealing costs more than the calls, small beside a node's memory.
+/// Content bytes per chunk: large enough that encryption outweighs call overhead, and small relative to a node's
+/// memory.
 pub const CHUNK: usize = 256 << 10;
-/// Bytes written between two syncs of a snapshot's file: a log on the same disk never waits for more than these.
+/// Bytes written between syncs of a snapshot file, which bounds how long a log sync on the same disk waits.
 const SYNC_BYTES: u64 = 32 << 20;
-/// Largest metadata of a snapshot, in bytes: a log id and a membership.
+/// Maximum size of a snapshot's metadata, which is a log ID and a membership.
 pub const MAX_META: usize = CHUNK;
 
 mod kind {
@@ -31,29 +32,29 @@ mod kind {
     pub(super) const END: u8 = 3;
 }
 
-/// Why a snapshot was not written; the directory is as before.
+/// An error while writing a snapshot. The directory is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The metadata is over [`MAX_META`].
-    #[error("metadata of {bytes} bytes is more than the {MAX_META} a snapshot takes")]
+    /// The metadata exceeds [`MAX_META`].
+    #[error("metadata of {bytes} bytes exceeds a snapshot's limit of {MAX_META}")]
     TooLarge {
-        /// Its size.
+        /// The actual size.
         bytes: usize,
     },
-    /// There is no randomness for the file's salt.
-    #[error("the system gives no randomness for a new snapshot")]
+    /// No random salt is available for the file.
+    #[error("no random bytes are available for a new snapshot")]
     NoSalt,
-    /// The disk is full or fails.
+    /// The disk is full or failed.
     #[error("the snapshot cannot be written")]
     Disk(#[from] DiskError),
 }
 
-/// The snapshots of one directory, which may hold a log too.
+/// The snapshots in one directory, which may also hold a log.
 pub struct Snapshots {
     disk: Arc<dyn Disk>,
     keys: KeyRing,
     salts: Salts,
-    /// Number of the newest file ever seen here; a writer takes the next, finished or not.
+    /// The highest file number used so far. Each writer takes the next, even if it never finishes.
     newest: u64,
 }
 
@@ -64,10 +65,10 @@ impl std::fmt::Debug for Snapshots {
 }
 
 impl Snapshots {
-    /// Opens the directory and removes what was never finished.
+    /// Opens the directory and removes unfinished snapshots.
     ///
     /// # Errors
-    /// The disk's.
+    /// Fails on a disk error.
     pub fn open(disk: Arc<dyn Disk>, keys: KeyRing, salts: Salts) -> Result<Self, DiskError> {
         for name in disk.list()? {
             if name.starts_with("snapshot-") && names::classify(&name) == Name::Temporary {
@@ -78,10 +79,10 @@ impl Snapshots {
         Ok(Self { disk, keys, salts, newest })
     }
 
-    /// Begins a snapshot; it is not there before [`SnapshotWriter::finish`].
+    /// Starts a snapshot, which becomes visible with [`SnapshotWriter::finish`].
     ///
     /// # Errors
-    /// [`SnapshotError`]
+    /// See [`SnapshotError`].
     pub fn begin(&mut self, meta: &[u8]) -> Result<SnapshotWriter, SnapshotError> {
         if meta.len() > MAX_META {
             return Err(SnapshotError::TooLarge { bytes: meta.len() });
@@ -111,10 +112,10 @@ impl Snapshots {
         Ok(writer)
     }
 
-    /// Opens the newest snapshot; `None` where there is none. Its content is checked as it is read.
+    /// Opens the newest snapshot, if any. Its content is verified as it is read.
     ///
     /// # Errors
-    /// [`OpenError`]
+    /// See [`OpenError`].
     pub fn newest(&self) -> Result<Option<SnapshotReader>, OpenError> {
         let newest = finished(self.disk.as_ref())?.into_iter().max();
         newest.map(|number| SnapshotReader::open(self.disk.as_ref(), &self.keys, number)).transpose()
@@ -129,7 +130,7 @@ fn finished(disk: &dyn Disk) -> Result<Vec<u64>, DiskError> {
     Ok(numbers.collect())
 }
 
-/// A snapshot being written. Dropped unfinished, it leaves nothing.
+/// A snapshot being written. Dropping it unfinished removes its file.
 #[derive(Debug)]
 pub struct SnapshotWriter {
     disk: Arc<dyn Disk>,
@@ -141,7 +142,7 @@ pub struct SnapshotWriter {
     total: u64,
     /// Durable bytes of the file.
     synced: u64,
-    /// Content short of a chunk.
+    /// Buffered content of less than one chunk.
     gathered: Vec<u8>,
     stage: Stage,
 }
@@ -150,9 +151,9 @@ pub struct SnapshotWriter {
 enum Stage {
     /// Content may be added.
     Open,
-    /// All of it is durable, under the temporary name.
+    /// All content is durable under the temporary name.
     Complete,
-    /// It has its own name.
+    /// The file has its final name.
     Finished,
 }
 
@@ -160,7 +161,7 @@ impl SnapshotWriter {
     /// Adds content, in pieces of any size.
     ///
     /// # Errors
-    /// [`SnapshotError::Disk`]; drop the writer then.
+    /// Returns [`SnapshotError::Disk`], after which the writer must be dropped.
     pub fn write(&mut self, mut content: &[u8]) -> Result<(), SnapshotError> {
         while !content.is_empty() {
             let (head, rest) = content.split_at(content.len().min(CHUNK - self.gathered.len()));
@@ -174,10 +175,11 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Ends the content and makes it durable, so that [`Self::finish`] needs no more room. Nothing may be added then.
+    /// Ends the content and makes it durable, so that [`Self::finish`] needs no more space. Nothing may be added
+    /// afterwards.
     ///
     /// # Errors
-    /// [`SnapshotError::Disk`]; drop the writer then.
+    /// Returns [`SnapshotError::Disk`], after which the writer must be dropped.
     pub fn complete(&mut self) -> Result<(), SnapshotError> {
         if self.stage == Stage::Open {
             if !self.gathered.is_empty() {
@@ -190,10 +192,10 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Makes the snapshot durable and the newest, and removes the older ones. Returns its bytes of content.
+    /// Makes this the newest durable snapshot and removes the older ones. Returns its content size.
     ///
     /// # Errors
-    /// [`SnapshotError::Disk`]; the earlier snapshot is still the newest then, or this one is there whole.
+    /// Returns [`SnapshotError::Disk`]. Then either the previous snapshot is still the newest, or this one is complete.
     pub fn finish(mut self) -> Result<u64, SnapshotError> {
         self.complete()?;
         self.disk.rename(&self.file, &names::snapshot(self.number))?;
@@ -235,12 +237,13 @@ impl SnapshotWriter {
 impl Drop for SnapshotWriter {
     fn drop(&mut self) {
         if self.stage != Stage::Finished {
-            let _ = self.disk.remove(&self.file); // the next open removes what is left
+            let _ = self.disk.remove(&self.file); // If this fails, the next open removes the file.
         }
     }
 }
 
-/// A snapshot being read; each chunk is checked before it is given. A clone reads on by itself from the same place.
+/// A snapshot being read. Each chunk is verified before it is returned. A clone continues independently from the same
+/// position.
 #[derive(Clone, Debug)]
 pub struct SnapshotReader {
     opened: Arc<dyn OpenFile>,
@@ -272,22 +275,22 @@ impl SnapshotReader {
         Ok(reader)
     }
 
-    /// What the writer was given.
+    /// Returns the metadata that the writer was given.
     #[must_use]
     pub fn meta(&self) -> &Bytes {
         &self.meta
     }
 
-    /// Bytes of the file: the content and a little more.
+    /// Returns the file size, which is slightly more than the content size.
     #[must_use]
     pub fn file_bytes(&self) -> u64 {
         self.length
     }
 
-    /// The next chunk of at most [`CHUNK`] bytes; `None` after the last.
+    /// Returns the next chunk of at most [`CHUNK`] bytes, or `None` after the last.
     ///
     /// # Errors
-    /// [`OpenError::Damaged`] also where the file ends too early.
+    /// Returns [`OpenError::Damaged`] if the file is corrupted or truncated.
     pub fn next_chunk(&mut self) -> Result<Option<Bytes>, OpenError> {
         if self.ended {
             return Ok(None);
@@ -307,7 +310,7 @@ impl SnapshotReader {
         }
     }
 
-    /// Reads one frame of the next sequence number; on a fault the place stays.
+    /// Reads the frame with the next sequence number. After a fault the position is unchanged.
     fn frame(&mut self) -> Result<Result<(u8, Bytes), FrameFault>, DiskError> {
         let mut bytes = vec![0; CHUNK + FRAME_OVERHEAD];
         let read = self.opened.read_at(self.offset, &mut bytes)?;
@@ -324,6 +327,6 @@ impl SnapshotReader {
     }
 
     fn damaged(&self) -> OpenError {
-        damaged(&self.file, self.offset, None, "the snapshot does not pass its checks")
+        damaged(&self.file, self.offset, None, "the snapshot fails verification")
     }
 }

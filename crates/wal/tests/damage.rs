@@ -1,4 +1,4 @@
-//! Whatever is cut or flipped in a log's files: acknowledged records are there, or the log refuses loudly.
+//! Tests that after any truncation or bit flip, either the acknowledged records are intact or opening fails.
 
 mod common;
 
@@ -6,7 +6,7 @@ use common::{all, keys, last_segment, open, open_with, record, records, salts, s
 use std::sync::Arc;
 use wal::{Config, Disk, Faults, Key, KeyId, KeyRing, Log, MemoryDisk, OpenError, Record};
 
-/// One segment with eight records, each synced by itself.
+/// Builds one segment with eight records, each synced separately.
 fn eight_synced() -> MemoryDisk {
     let disk = MemoryDisk::new(1);
     let (log, _) = open_with(&disk, Config::default()).expect("new");
@@ -17,18 +17,18 @@ fn eight_synced() -> MemoryDisk {
     disk
 }
 
-/// Opens a damaged disk; `Ok` gives the records that are left, which must be a prefix of what was written.
+/// Opens a damaged disk and returns the remaining records, which must be a prefix of those written.
 fn left(disk: &MemoryDisk) -> Result<Vec<Record>, OpenError> {
     let (log, _) = open(disk)?;
     let found = all(&log);
     assert_eq!(found, records(0..found.len() as u64), "what is left is a prefix");
-    // What is left can be built upon, and outlives another restart.
+    // The remaining log accepts appends and survives another restart.
     let next = log.range().end;
     log.append(vec![record(next)]).expect("room");
     log.sync().expect("works");
-    let (again, report) = open(disk).expect("sound after recovery");
+    let (again, report) = open(disk).expect("intact after recovery");
     assert_eq!(all(&again).len(), found.len() + 1);
-    assert_eq!(report.tail, None, "the old tail is void for good");
+    assert_eq!(report.tail, None, "the old tail stays discarded");
     Ok(found)
 }
 
@@ -37,7 +37,7 @@ fn is_damage(result: &Result<Vec<Record>, OpenError>) -> bool {
 }
 
 #[test]
-fn an_acknowledged_record_lost_or_rotten_at_any_byte_is_refused() {
+fn rejects_acknowledged_record_corrupted_at_any_byte() {
     let disk = eight_synced();
     let file = last_segment(&disk);
     let length = disk.content(&file).expect("there").len();
@@ -51,7 +51,7 @@ fn an_acknowledged_record_lost_or_rotten_at_any_byte_is_refused() {
 }
 
 #[test]
-fn without_the_mark_only_the_last_synced_record_can_be_taken_for_a_tail() {
+fn without_mark_only_last_synced_record_looks_like_tail() {
     let disk = eight_synced();
     disk.remove("log.mark").expect("there");
     let file = last_segment(&disk);
@@ -68,11 +68,11 @@ fn without_the_mark_only_the_last_synced_record_can_be_taken_for_a_tail() {
 }
 
 #[test]
-fn a_tail_never_synced_is_cut_at_any_byte_and_reported() {
+fn discards_and_reports_unsynced_tail_at_any_byte() {
     let disk = eight_synced();
     let file = last_segment(&disk);
     let synced = disk.content(&file).expect("there").len();
-    // Three more reach the file, but their sync fails: nobody was told that they are durable.
+    // Three more records reach the file, but their sync fails, so they were never acknowledged.
     let (log, _) = open_with(&disk, Config::default()).expect("sound");
     log.append(vec![record(8)]).expect("room");
     log.sync().expect("works");
@@ -103,7 +103,7 @@ fn a_tail_never_synced_is_cut_at_any_byte_and_reported() {
 }
 
 #[test]
-fn a_damaged_sealed_segment_names_file_offset_index_and_remedy() {
+fn corrupted_closed_segment_names_file_offset_and_index() {
     let disk = MemoryDisk::new(3);
     let (log, _) = open(&disk).expect("new");
     for index in 0..40 {
@@ -127,7 +127,7 @@ fn a_damaged_sealed_segment_names_file_offset_index_and_remedy() {
 }
 
 #[test]
-fn a_missing_segment_is_refused() {
+fn rejects_missing_segment() {
     let disk = MemoryDisk::new(3);
     let (log, _) = open(&disk).expect("new");
     for index in 0..40 {
@@ -146,14 +146,14 @@ fn a_missing_segment_is_refused() {
 }
 
 #[test]
-fn a_lying_disk_is_found_out_by_the_mark() {
+fn mark_detects_disk_that_ignores_syncs() {
     let disk = eight_synced();
     let (log, _) = open_with(&disk, Config::default()).expect("sound");
     log.append(vec![record(8)]).expect("room");
     log.sync().expect("works");
     disk.set_faults(Faults { lie_about_sync: true, ..Faults::default() });
     log.append(records(9..12)).expect("room");
-    log.sync().expect("so it says");
+    log.sync().expect("the disk claims success");
     let (mark, file) = (disk.content("log.mark").expect("there"), last_segment(&disk));
     let mut refused = 0;
     for seed in 0..40 {
@@ -168,11 +168,11 @@ fn a_lying_disk_is_found_out_by_the_mark() {
         assert!(!is_damage(&result) || !whole, "seed {seed}: refused though nothing is lost");
         refused += u32::from(is_damage(&result));
     }
-    assert!(refused > 0, "some fates lose records that the mark knows of");
+    assert!(refused > 0, "some outcomes lose records that the mark covers");
 }
 
 #[test]
-fn wrong_keys_versions_and_files_are_told_apart() {
+fn distinguishes_wrong_keys_versions_and_files() {
     let disk = eight_synced();
     let file = last_segment(&disk);
     let try_with = |disk: &MemoryDisk, ring: KeyRing| {
@@ -194,7 +194,7 @@ fn wrong_keys_versions_and_files_are_told_apart() {
     newer.overwrite(&file, content);
     let error = try_with(&newer, keys());
     assert!(matches!(&error, OpenError::UnknownVersion { found: 2, .. }), "{error}");
-    // A ring that knows the old key under its name reads the log and seals on with the new one.
+    // A key ring with the old key reads the log and encrypts new data with the new key.
     let ring = KeyRing::new(KeyId(8), Key::new([1; 32])).with_old(KeyId(7), Key::new([42; 32]));
     let (log, _) = Log::open(Arc::new(disk.clone()), ring.clone(), salts(9), small()).expect("both keys");
     assert_eq!(all(&log), records(0..8));
@@ -206,13 +206,13 @@ fn wrong_keys_versions_and_files_are_told_apart() {
 }
 
 #[test]
-fn a_record_moved_to_another_place_or_file_is_refused() {
+fn rejects_moved_record() {
     let disk = eight_synced();
     let file = last_segment(&disk);
     let mut content = disk.content(&file).expect("there");
     let size = 64 + record(7).payload.len();
     let end = content.len();
-    // Put the last record twice: its checks hold, its place does not.
+    // Duplicate the last record: its checksums are valid, but its position is not.
     let copy = content[end - size..].to_vec();
     content.extend_from_slice(&copy);
     disk.overwrite(&file, content);

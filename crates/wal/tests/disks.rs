@@ -1,4 +1,4 @@
-//! One suite over both disks, and what only a real directory has.
+//! One suite for both disk implementations, plus tests specific to a real directory.
 
 use std::os::unix::fs::PermissionsExt;
 use wal::{Disk, DiskError, FileDisk, MemoryDisk};
@@ -37,7 +37,7 @@ fn both_disks_behave_alike() {
 }
 
 #[test]
-fn a_directory_is_locked_private_and_closed_to_paths() {
+fn directory_is_locked_private_and_rejects_paths() {
     let parent = tempfile::tempdir().expect("a directory");
     let root = parent.path().join("x/raft");
     let disk = FileDisk::open(&root).expect("free");

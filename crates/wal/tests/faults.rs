@@ -1,4 +1,4 @@
-//! Power cuts at every step, full and failing disks, and a model with random operations.
+//! Tests power cuts at every step, full and failing disks, and random operations against a model.
 
 mod common;
 
@@ -19,7 +19,7 @@ enum Op {
     PowerCut,
 }
 
-/// What a log must hold.
+/// The expected contents of a log.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Model {
     first: u64,
@@ -40,14 +40,14 @@ impl Model {
         self.first + self.records.len() as u64
     }
 
-    /// Does the same to log and model; notes the states that a torn write may leave.
+    /// Applies an operation to both log and model, and records the states that a torn write may leave.
     fn apply(&mut self, op: &Op, log: &Log, salt: u64, possible: &mut Vec<Self>) {
         let next = self.next();
         match op {
             Op::Append(count) => {
                 let new: Vec<_> = (next..next + count).map(|i| stamped(i, salt)).collect();
                 for record in new.clone() {
-                    possible.push(self.clone()); // a torn batch leaves its first records
+                    possible.push(self.clone()); // A torn batch leaves its first records.
                     self.records.push(record);
                 }
                 log.append(new).expect("follows");
@@ -74,12 +74,12 @@ impl Model {
     }
 }
 
-/// A record that tells which of several of that index it is.
+/// Builds a record that differs from others with the same index.
 fn stamped(index: u64, salt: u64) -> Record {
     Record { index, payload: format!("{index} of {salt} {}", "y".repeat(index as usize % 50)).into() }
 }
 
-/// Runs operations; after each restart the log is in one of the states since the last sync.
+/// Runs operations, and checks after each restart that the log is in one of the states since the last sync.
 fn check(seed: u64, ops: &[Op], cut_after: Option<u64>) {
     let mut disk = MemoryDisk::new(seed);
     disk.set_faults(Faults { power_cut_after: cut_after, ..Faults::default() });
@@ -93,7 +93,7 @@ fn check(seed: u64, ops: &[Op], cut_after: Option<u64>) {
             Op::Sync => match log.sync() {
                 Ok(_) => {
                     possible = vec![model.clone()];
-                    disk.list().is_err() // the power went after the sync, before it returned
+                    disk.list().is_err() // The power failed after the sync, before it returned.
                 }
                 Err(_) => true,
             },
@@ -122,7 +122,7 @@ fn check(seed: u64, ops: &[Op], cut_after: Option<u64>) {
 }
 
 #[test]
-fn a_power_cut_at_any_step_loses_nothing_synced() {
+fn power_cut_at_any_step_loses_nothing_synced() {
     let mut ops = Vec::new();
     for round in 0..12 {
         ops.extend([
@@ -160,13 +160,13 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn behaves_like_its_model(seed in any::<u64>(), ops in prop::collection::vec(any_op(), 1..80), cut in prop::option::of(0..200u64)) {
+    fn matches_model(seed in any::<u64>(), ops in prop::collection::vec(any_op(), 1..80), cut in prop::option::of(0..200u64)) {
         check(seed, &ops, cut);
     }
 }
 
 #[test]
-fn an_empty_log_starts_anywhere_past_what_was_purged() {
+fn empty_log_starts_anywhere_after_purged_index() {
     let disk = MemoryDisk::new(1);
     let (log, _) = open(&disk).expect("new");
     log.append(records(5..8)).expect("an empty log starts anywhere");
@@ -184,7 +184,7 @@ fn an_empty_log_starts_anywhere_past_what_was_purged() {
 }
 
 #[test]
-fn purging_frees_the_files() {
+fn purge_deletes_segments() {
     let disk = MemoryDisk::new(1);
     let (log, _) = open(&disk).expect("new");
     for index in 0..60 {
@@ -200,7 +200,7 @@ fn purging_frees_the_files() {
 }
 
 #[test]
-fn a_full_disk_delays_and_loses_nothing() {
+fn full_disk_delays_writes_without_loss() {
     let disk = MemoryDisk::new(5);
     let config = Config { pending_bytes: 2000, ..common::small() };
     let (log, _) = common::open_with(&disk, config).expect("new");
@@ -222,13 +222,13 @@ fn a_full_disk_delays_and_loses_nothing() {
         assert!(matches!(refused, AppendError::Full { .. }), "{refused}");
         assert!(log.is_full());
         assert_eq!(log.sync(), Err(SyncError::Full));
-        assert_eq!(all(&log), records(0..next), "reads go on");
-        // A process that dies now keeps what was acknowledged ...
+        assert_eq!(all(&log), records(0..next), "reads still work");
+        // A crash now keeps what was acknowledged.
         let dead = disk.fork();
         dead.power_cut();
         let found = all(&common::open_with(&dead.restart(), config).expect("sound").0);
         assert!(found.len() >= 3 && found == records(0..found.len() as u64));
-        // ... and with room again it goes on.
+        // With free space again, the log continues.
         disk.set_faults(Faults::default());
         log.sync().expect("room again");
         assert!(!log.is_full());
@@ -239,7 +239,7 @@ fn a_full_disk_delays_and_loses_nothing() {
 }
 
 #[test]
-fn a_failed_sync_ends_the_log_until_it_is_opened_anew() {
+fn failed_sync_blocks_writes_until_reopened() {
     let disk = MemoryDisk::new(5);
     let (log, _) = open(&disk).expect("new");
     log.append(records(0..3)).expect("room");
@@ -250,7 +250,7 @@ fn a_failed_sync_ends_the_log_until_it_is_opened_anew() {
     disk.set_faults(Faults::default());
     assert!(matches!(log.sync(), Err(SyncError::Failed(_))), "a later success would prove nothing");
     assert!(matches!(log.append(vec![record(4)]), Err(AppendError::Failed(_))));
-    assert_eq!(all(&log), records(0..4), "reads go on");
+    assert_eq!(all(&log), records(0..4), "reads still work");
     let (log, _) = open(&disk).expect("sound");
     assert_eq!(all(&log), records(0..4));
     disk.power_cut();
@@ -258,8 +258,8 @@ fn a_failed_sync_ends_the_log_until_it_is_opened_anew() {
 }
 
 #[test]
-fn no_sealed_bytes_ever_repeat() {
-    // The same payloads at the same places, through restarts and truncations: never the same ciphertext.
+fn ciphertext_never_repeats() {
+    // The same payloads at the same positions never produce the same ciphertext, across restarts and truncations.
     let disk = MemoryDisk::new(5);
     let mut seen = std::collections::BTreeSet::new();
     for round in 0..5 {
@@ -278,7 +278,7 @@ fn no_sealed_bytes_ever_repeat() {
 }
 
 #[test]
-fn the_committer_gathers_waiters_into_few_syncs() {
+fn committer_batches_waiters_into_few_syncs() {
     let disk = MemoryDisk::new(5);
     let (log, _) = common::open_with(&disk, Config::default()).expect("new");
     let syncs = Arc::new(std::sync::atomic::AtomicUsize::new(0));
@@ -311,7 +311,7 @@ fn the_committer_gathers_waiters_into_few_syncs() {
 }
 
 #[test]
-fn the_committer_waits_for_room() {
+fn committer_waits_for_free_space() {
     let disk = MemoryDisk::new(5);
     let log = Log::open(Arc::new(disk.clone()), common::keys(), salts(1), Config::default()).expect("new").0;
     let committer = Committer::start(log.clone()).expect("a thread");
@@ -326,13 +326,13 @@ fn the_committer_waits_for_room() {
     let (sender, receiver) = std::sync::mpsc::channel();
     committer.when_durable(position, Box::new(move |result| drop(sender.send(result))));
     seen.recv().expect("a write was tried");
-    assert!(receiver.try_recv().is_err(), "nobody is told while the disk is full");
+    assert!(receiver.try_recv().is_err(), "no callback runs while the disk is full");
     disk.set_faults(Faults::default());
     receiver.recv().expect("called back").expect("durable");
 }
 
 #[test]
-fn a_full_disk_takes_votes_from_what_is_set_aside_and_room_is_noticed() {
+fn full_disk_writes_votes_from_reserve_and_detects_free_space() {
     const RESERVE: u64 = 1 << 20;
     let disk = MemoryDisk::new(1);
     let config = Config { reserve_bytes: RESERVE, ..Config::default() };
@@ -357,11 +357,11 @@ fn a_full_disk_takes_votes_from_what_is_set_aside_and_room_is_noticed() {
     assert!(log.is_full());
     disk.set_faults(Faults::default());
     log.sync().expect("room");
-    assert!(!log.is_full() && !log.is_exhausted(), "room is noticed");
+    assert!(!log.is_full() && !log.is_exhausted(), "the free space is noticed");
 }
 
 #[test]
-fn the_newest_records_are_counted_by_number_and_bytes() {
+fn start_of_newest_limits_by_count_and_bytes() {
     let disk = MemoryDisk::new(1);
     let (log, _) = open(&disk).expect("an empty disk");
     log.append((0..10).map(|index| Record { index, payload: vec![0; 100].into() }).collect()).expect("follows");

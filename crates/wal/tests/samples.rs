@@ -1,4 +1,4 @@
-//! Files of every format version ever written are read for ever. Never regenerate a sample: add the next version's.
+//! Files of every released format version must stay readable. Never regenerate a sample; add one for the next version.
 
 mod common;
 
@@ -10,7 +10,7 @@ use wal::{Config, MemoryDisk, Snapshots};
 const SEGMENT: (&str, &[u8]) = ("log-0000000000000001.seg", include_bytes!("samples/v1.seg"));
 const SNAPSHOT: (&str, &[u8]) = ("snapshot-0000000000000001.snap", include_bytes!("samples/v1.snap"));
 
-/// Writes what the samples hold: every kind of frame.
+/// Writes the samples' content, which covers every frame kind.
 fn write(disk: &MemoryDisk) {
     let (log, _) = open_with(disk, Config::default()).expect("new");
     log.append(records(0..5)).expect("room");
@@ -43,7 +43,7 @@ fn reads_version_1() {
 }
 
 #[test]
-fn writes_version_1_to_the_byte() {
+fn writes_version_1_byte_for_byte() {
     let disk = MemoryDisk::new(1);
     write(&disk);
     for (name, content) in [SEGMENT, SNAPSHOT] {

@@ -1,4 +1,4 @@
-//! Snapshots are whole or not there, checked to the last byte, and the newest alone is kept.
+//! Tests that snapshots are atomic and fully verified, and that only the newest is kept.
 
 mod common;
 
@@ -23,7 +23,7 @@ fn write(disk: &MemoryDisk, meta: &[u8], content: &[u8]) -> Result<u64, Snapshot
 /// Metadata and content.
 type Found = (Vec<u8>, Vec<u8>);
 
-/// The newest.
+/// Reads the newest snapshot.
 fn read(disk: &MemoryDisk) -> Result<Option<Found>, OpenError> {
     let Some(mut reader) = open(disk).newest()? else { return Ok(None) };
     let mut content = Vec::new();
@@ -35,7 +35,7 @@ fn read(disk: &MemoryDisk) -> Result<Option<Found>, OpenError> {
 }
 
 #[test]
-fn gives_back_what_was_written_at_any_size() {
+fn round_trips_at_any_size() {
     for size in [0, 1, CHUNK - 1, CHUNK, CHUNK + 1, 3 * CHUNK + 5] {
         let disk = MemoryDisk::new(1);
         let content: Vec<u8> = (0..size).map(|i| (i % 251) as u8).collect();
@@ -45,7 +45,7 @@ fn gives_back_what_was_written_at_any_size() {
 }
 
 #[test]
-fn keeps_the_newest_alone() {
+fn keeps_only_newest() {
     let disk = MemoryDisk::new(1);
     assert!(read(&disk).expect("none").is_none());
     write(&disk, b"1", b"one").expect("room");
@@ -58,7 +58,7 @@ fn keeps_the_newest_alone() {
 }
 
 #[test]
-fn a_power_cut_at_any_step_leaves_the_old_or_the_new() {
+fn power_cut_at_any_step_leaves_old_or_new() {
     let old = Some((b"1".to_vec(), b"one".to_vec()));
     let new = Some((b"2".to_vec(), b"two".to_vec()));
     let mut seen = [0, 0];
@@ -78,7 +78,7 @@ fn a_power_cut_at_any_step_leaves_the_old_or_the_new() {
 }
 
 #[test]
-fn damage_at_any_byte_is_refused() {
+fn rejects_corruption_at_any_byte() {
     let disk = MemoryDisk::new(1);
     write(&disk, b"meta", b"some content").expect("room");
     let file = disk.list().expect("live").remove(0);
@@ -96,7 +96,7 @@ fn damage_at_any_byte_is_refused() {
 }
 
 #[test]
-fn a_full_disk_leaves_the_old_one() {
+fn full_disk_keeps_old_snapshot() {
     let disk = MemoryDisk::new(1);
     write(&disk, b"1", b"one").expect("room");
     disk.set_faults(Faults { capacity: Some(400), ..Faults::default() });
@@ -105,9 +105,9 @@ fn a_full_disk_leaves_the_old_one() {
     assert_eq!(read(&disk).expect("sound"), Some((b"1".to_vec(), b"one".to_vec())));
 }
 
-/// Both disks: a real directory unlinks a file that is open, and so must the simulated one.
+/// Runs on both disks: a real directory keeps an unlinked open file readable, and the simulated one must too.
 #[test]
-fn one_that_is_being_read_outlives_its_successors() {
+fn open_snapshot_stays_readable_after_replacement() {
     let directory = tempfile::tempdir().expect("a directory");
     let disks: [Arc<dyn Disk>; 2] =
         [Arc::new(MemoryDisk::new(1)), Arc::new(FileDisk::open(directory.path()).expect("free"))];

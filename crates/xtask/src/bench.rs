@@ -1,7 +1,8 @@
-//! `cargo xtask bench`: what nodes do under load, what they cost, and how fast they are there; one row each of `bench/rows.rs`.
+//! `cargo xtask bench`: measures throughput, latency and resource usage. The benchmarks are listed in `bench/rows.rs`.
 //!
-//! The load is `examples/load`. Everything is on one machine, client included: compare processor time for an operation
-//! before rates, which fall when a neighbour computes. Leaves out the reference itself: its figures are in the rows.
+//! The load generator is `examples/load`. Everything runs on one machine, including the client. Prefer CPU time per
+//! operation to rates when comparing runs, because rates drop when the machine is shared. The reference system is not
+//! run; its results are recorded in the benchmark list.
 
 use std::{path::PathBuf, process::Command};
 
@@ -35,57 +36,57 @@ use lab::{Lab, Programs};
 use row::Row;
 use rows::ROWS;
 
-/// What is built besides the binary under test: the load, and the scheduler's own bench.
+/// The targets to build besides the binary under test: the load generator and the scheduler benchmark.
 const BUILT: &[&str] = &["-p", "mesh", "-p", "xtask", "-p", "scheduler", "--example", "load", "--example", "bench"];
 
-/// The rows of the large cluster begin so, and need this built.
+/// The name prefix of the large-cluster benchmarks, and the target that they need.
 const FLEET: (&str, &[&str]) = ("fleet-", &["-p", "actors", "--example", "swarm"]);
 
-/// How to print.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Output {
-    /// For people.
+    /// A human-readable table.
     Table,
-    /// For programs.
+    /// One JSON object per line.
     Json,
 }
 
-/// What to measure.
+/// Options of `cargo xtask bench`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// Only rows whose name begins so; several by commas [default: all]
+    /// Run only the benchmarks whose name starts with one of these comma-separated prefixes [default: all]
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     only: Vec<String>,
-    /// How to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
-    /// Measure the release profile (its build takes many minutes) instead of `fast`
+    /// Use the release profile instead of `fast`. Building it takes many minutes
     #[arg(long)]
     release: bool,
-    /// Measure this binary instead of building one: another release, say
+    /// Benchmark this binary instead of building one, for example another release
     #[arg(long, value_name = "FILE")]
     mesh: Option<PathBuf>,
-    /// How long a rate is measured
+    /// Duration of each throughput measurement, in seconds
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     seconds: u32,
-    /// How often starts are repeated; pods, containers and kills four times as often
+    /// Number of repetitions of the startup benchmarks. Pod, container and failover benchmarks run four times as many
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u16).range(1..=1000))]
     repeats: u16,
-    /// Workers of the rows `fleet-`; each takes 8 MiB of disk, and about as much memory
+    /// Number of workers in the `fleet-` benchmarks. Each uses about 8 MiB of disk and of memory
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(3..=16_000))]
     workers: u32,
-    /// Deployments on them, with six pods and a Service each
+    /// Number of Deployments in the `fleet-` benchmarks, each with six pods and a Service
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..))]
     deployments: u32,
-    /// How many of them `fleet-roll` changes at most [default: all]
+    /// Maximum number of Deployments that `fleet-roll` updates [default: all]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     rolled: Option<u32>,
 }
 
-/// Builds, measures, prints.
+/// Builds the binaries, runs the benchmarks and prints the results.
 ///
 /// # Errors
-/// Where a build, a node or a request fails; rows that can be measured are, all the same.
+/// Fails if a build, a node or a request fails. The remaining benchmarks still run.
 pub(crate) fn run(options: &Options) -> Result<()> {
     let chosen = chosen(&options.only)?;
     system::install(PACKAGES)?;
@@ -94,7 +95,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let binary: &[&str] = if options.mesh.is_some() { &[] } else { &["--bin", "mesh"] };
     let swarm = if chosen.iter().any(|row| row.name.starts_with(FLEET.0)) { FLEET.1 } else { &[] };
     let built = build(&workspace.root, profile, &[BUILT, binary, swarm].concat())?;
-    let program = |name: &str| built.get(name).cloned().with_context(|| format!("cargo built no {name}"));
+    let program = |name: &str| built.get(name).cloned().with_context(|| format!("cargo did not build {name}"));
     let programs = Programs {
         mesh: options.mesh.clone().map_or_else(|| program("mesh"), Ok)?,
         load: program("load")?,
@@ -109,18 +110,18 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     }
     let failed = measure(&chosen, &mut lab, options.output);
     lab.close()?;
-    if failed.is_empty() { Ok(()) } else { bail!("{} rows failed:\n{}", failed.len(), failed.join("\n")) }
+    if failed.is_empty() { Ok(()) } else { bail!("{} benchmarks failed:\n{}", failed.len(), failed.join("\n")) }
 }
 
 fn chosen(only: &[String]) -> Result<Vec<&'static Row>> {
     let names = || ROWS.iter().map(|row| row.name).collect::<Vec<_>>().join(", ");
     if let Some(unknown) = only.iter().find(|name| !ROWS.iter().any(|row| row.name.starts_with(name.as_str()))) {
-        bail!("--only {unknown}: no row's name begins so; there are {}", names());
+        bail!("--only {unknown}: no benchmark name starts with this; the benchmarks are {}", names());
     }
     Ok(ROWS.iter().filter(|row| only.is_empty() || only.iter().any(|name| row.name.starts_with(name))).collect())
 }
 
-/// Prints each row as soon as it is measured; returns what failed.
+/// Runs the benchmarks and prints each result as it arrives. Returns the failures.
 fn measure(rows: &[&Row], lab: &mut Lab, output: Output) -> Vec<String> {
     let mut failed = Vec::new();
     for row in rows {
@@ -137,16 +138,16 @@ fn measure(rows: &[&Row], lab: &mut Lab, output: Output) -> Vec<String> {
     failed
 }
 
-/// Of the last minute: who else computes, slows rows down.
+/// Returns the one-minute load average. Other load on the machine distorts the results.
 fn load_average() -> Result<f64> {
     let text = std::fs::read_to_string("/proc/loadavg").context("cannot read the load average")?;
     Ok(text.split(' ').next().unwrap_or_default().parse()?)
 }
 
-/// Runs a command to its end; returns what it printed.
+/// Runs a command and returns its standard output.
 ///
 /// # Errors
-/// With its words, where it fails.
+/// Fails with the command's standard error if it exits with an error.
 fn said(command: &mut Command) -> Result<String> {
     let words = command.get_args().map(|word| word.to_string_lossy().into_owned()).collect::<Vec<_>>().join(" ");
     let program = command.get_program().display().to_string();
@@ -161,14 +162,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_are_chosen_by_the_beginning_of_their_names() {
+    fn selects_benchmarks_by_name_prefix() {
         let names = |only: &str| -> Vec<&str> {
             let only: Vec<String> = only.split(',').map(Into::into).collect();
             chosen(&only).expect("known names").iter().map(|row| row.name).collect()
         };
         assert_eq!(names("net-,list"), ["list", "net-pods", "net-wireguard", "net-veth", "net-lossy"]);
         assert_eq!(chosen(&[]).expect("all").len(), ROWS.len());
-        let error = chosen(&["nothing".into()]).expect_err("no such row").to_string();
+        let error = chosen(&["nothing".into()]).expect_err("no such benchmark").to_string();
         assert!(error.contains("nothing") && error.contains("create-1"), "{error}");
     }
 }

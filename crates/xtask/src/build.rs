@@ -1,4 +1,4 @@
-//! Builds programs of this workspace with cargo's own progress in view, and tells where they are.
+//! Builds workspace binaries, showing cargo's progress, and returns their paths.
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use crate::test::cargo;
 
-/// Message of `cargo build --message-format json`, as far as we look at it.
+/// The fields used from a `cargo build --message-format json` message.
 #[derive(Deserialize)]
 struct Message {
     target: Option<Target>,
@@ -24,18 +24,19 @@ struct Target {
     name: String,
 }
 
-/// Builds these (`cargo build`'s own arguments choose them) and returns each executable by its name.
+/// Runs `cargo build` with the arguments in `what` and returns each executable by name.
 ///
 /// # Errors
-/// When the build fails; the compiler's words went to standard error.
+/// Fails if the build fails. The compiler's messages go to standard error.
 pub(crate) fn build(root: &Path, profile: &str, what: &[&str]) -> Result<BTreeMap<String, PathBuf>> {
     run(cargo(&["build", "--profile", profile]).args(what).current_dir(root))
 }
 
-/// The same for machines of another kind, where a target is given: with the C compiler that Debian has for them, unless another is set.
+/// Like [`build`], but cross-compiles if a target is given. Uses Debian's cross compiler as the linker unless another
+/// is configured.
 ///
 /// # Errors
-/// As [`build`].
+/// See [`build`].
 pub(crate) fn build_for(
     root: &Path,
     profile: &str,
@@ -51,22 +52,22 @@ pub(crate) fn build_for(
     run(command.args(what).current_dir(root))
 }
 
-/// The processor of a target, as `uname -m` tells it.
+/// Returns a target's architecture, as `uname -m` prints it.
 pub(crate) fn processor(target: &str) -> &str {
     target.split_once('-').map_or(target, |(processor, _)| processor)
 }
 
-/// Builds one program that needs no library of the system, so that it runs in an image of its own.
+/// Builds a statically linked binary, which runs in an otherwise empty image.
 ///
 /// # Errors
-/// As [`build`].
+/// See [`build`].
 pub(crate) fn build_static(root: &Path, package: &str) -> Result<PathBuf> {
-    // A target named on the command line keeps build scripts, which cannot be static, out of the flag's reach.
+    // With an explicit target, the flag does not apply to build scripts, which cannot be static.
     let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let mut command = cargo(&["build", "--profile", "fast", "--target-dir", "target/static", "--target", &target]);
     command.env("RUSTFLAGS", "-C target-feature=+crt-static").current_dir(root);
     let mut built = run(command.args(["-p", package]))?;
-    built.remove(package).with_context(|| format!("cargo built no {package}"))
+    built.remove(package).with_context(|| format!("cargo did not build {package}"))
 }
 
 fn run(command: &mut Command) -> Result<BTreeMap<String, PathBuf>> {

@@ -1,9 +1,10 @@
-//! `cargo xtask codegen`: derives `crates/api/src/facts.txt` from the sources of two dependency crates.
+//! `cargo xtask codegen`: generates the API schema table from the sources of two dependencies.
 //!
-//! [`openapi`] reads k8s-openapi (which types, fields and shapes this Kubernetes version has), [`proto`] reads k8s-pb
-//! (protobuf numbers, and the markers upstream writes in comments), [`facts`] joins them into the table. The sources
-//! are read as text from the local cargo registry and never compiled, so this costs a second, not minutes.
-//! Leaves out descriptions: those reach users through the dependency itself (`crates/api-types`).
+//! [`openapi`] reads this Kubernetes version's types, fields and shapes from k8s-openapi. [`proto`] reads protobuf
+//! field numbers and upstream's comment markers from k8s-pb. [`facts`] joins them. The sources are read as text from
+//! the local cargo registry and never compiled, so this takes a second instead of minutes.
+//!
+//! Descriptions are omitted. The `api-openapi` crate serves them from the dependency itself.
 
 mod facts;
 mod openapi;
@@ -13,16 +14,16 @@ use crate::workspace::Workspace;
 use anyhow::{Context, Result, bail};
 use std::{fs, path::Path};
 
-/// Where the table lives, relative to the workspace root.
+/// The table's path, relative to the workspace root.
 const FACTS_PATH: &str = "crates/api/src/facts.txt";
 
-/// The module of k8s-openapi for the Kubernetes version we report. The same as the feature in the root `Cargo.toml`.
+/// The k8s-openapi module for the supported Kubernetes version. Must match the feature in the root `Cargo.toml`.
 const KUBERNETES_MODULE: &str = "v1_36";
 
-/// Writes the table, or with `check` only compares it with the checked-in one.
+/// Writes the table, or with `check` compares it with the committed one.
 ///
 /// # Errors
-/// When a source crate cannot be found or read as expected, or with `check` when the table is out of date.
+/// Fails if a source crate cannot be found or parsed, or with `check` if the table is out of date.
 pub(crate) fn run(workspace: &Workspace, check: bool) -> Result<()> {
     let path = workspace.root.join(FACTS_PATH);
     let table = render(workspace)?;
@@ -55,7 +56,7 @@ fn write_if_changed(path: &Path, text: &str) -> Result<()> {
     fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Names the first line in which the two texts differ, or nothing when they are equal.
+/// Describes the first line that differs, or returns `None` if the texts are equal.
 fn first_difference(existing: &str, wanted: &str) -> Option<String> {
     if existing == wanted {
         return None;
@@ -65,7 +66,7 @@ fn first_difference(existing: &str, wanted: &str) -> Option<String> {
     Some(format!("line {}: `{}` should be `{}`", same + 1, shown(existing), shown(wanted)))
 }
 
-/// The `.rs` files below `directory`, in a stable order.
+/// Returns the `.rs` files under `directory`, sorted.
 fn rust_files(directory: &Path) -> Result<Vec<std::path::PathBuf>> {
     let mut found = Vec::new();
     let mut pending = vec![directory.to_owned()];
@@ -83,14 +84,14 @@ fn rust_files(directory: &Path) -> Result<Vec<std::path::PathBuf>> {
     Ok(found)
 }
 
-/// The module path of a file's folder below `root`, as `api::core::v1`.
+/// Returns the module path of a file's directory under `root`, such as `api::core::v1`.
 fn module_of(root: &Path, file: &Path) -> String {
     let folder = file.strip_prefix(root).ok().and_then(Path::parent).unwrap_or(Path::new(""));
     folder.iter().map(|part| part.to_string_lossy()).collect::<Vec<_>>().join("::")
 }
 
-/// A name without case and punctuation: `podIPs`, `pod_i_ps` and `PodIps` are one. This is how the two crates' renderings
-/// of the same upstream name are matched.
+/// Removes case and punctuation, so that `podIPs`, `pod_i_ps` and `PodIps` are equal. This matches the two crates'
+/// spellings of an upstream name.
 fn normal(name: &str) -> String {
     name.chars().filter(char::is_ascii_alphanumeric).map(|letter| letter.to_ascii_lowercase()).collect()
 }
@@ -100,14 +101,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_both_crates_meet() {
+    fn normalized_names_match_across_crates() {
         for (left, right) in [("podIPs", "pod_i_ps"), ("hostIP", "host_ip"), ("APIService", "ApiService")] {
             assert_eq!(normal(left), normal(right));
         }
     }
 
     #[test]
-    fn the_first_difference_is_named() {
+    fn reports_first_difference() {
         assert_eq!(first_difference("a\nb\n", "a\nb\n"), None);
         let told = first_difference("a\nb\n", "a\nc\n").expect("they differ");
         assert!(told.contains("line 2") && told.contains("`b`") && told.contains("`c`"), "{told}");

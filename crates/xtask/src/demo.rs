@@ -1,7 +1,7 @@
-//! `cargo xtask demo`: three nodes on this machine run a Deployment behind a Service, and survive the death of their leader.
+//! `cargo xtask demo`: three local nodes run a Deployment behind a Service and survive the loss of their leader.
 //!
-//! A tour of what works, each step done for real and timed. The nodes stay up for the user to try; `--down` ends them
-//! and removes all they kept. The nodes are a sandbox of `mesh dev`.
+//! Each step runs for real and is timed. The nodes are a `mesh dev` cluster and keep running for the user to explore.
+//! `--down` stops them and removes their data.
 
 use std::{path::PathBuf, time::Instant};
 
@@ -23,16 +23,16 @@ mod ticks;
 use sandbox::Sandbox;
 use ticks::Ticks;
 
-/// Where pods run that the tour calls from: its name in the cluster.
+/// The name of the client pod.
 const CALLER: &str = "caller";
 
-/// How long a rollout may take on a busy machine.
+/// The rollout timeout, for a busy machine.
 const ROLLOUT: &str = "--timeout=120s";
 
-/// Runs the tour, or ends what a former one left.
+/// Runs the demo, or removes a previous one.
 ///
 /// # Errors
-/// Names the step that failed, with the node's own words.
+/// Names the step that failed and includes the node's error message.
 pub(crate) fn run(down: bool) -> Result<()> {
     let workspace = Workspace::load(Features::Default)?;
     ensure!(system::is_root(), "nodes need network namespaces and containerd: run this as root");
@@ -41,16 +41,16 @@ pub(crate) fn run(down: bool) -> Result<()> {
     let kubectl = tools.map_or_else(|| PathBuf::from(KUBECTL.program), |folder| folder.join(KUBECTL.program));
     let ticks = Ticks::start();
     let mut mesh = PathBuf::new();
-    ticks.loud("mesh is built (the first time takes minutes)", || {
-        mesh = build::build(&workspace.root, "fast", &["-p", "mesh"])?.remove("mesh").context("cargo built no mesh")?;
+    ticks.loud("Build mesh (the first build takes several minutes)", || {
+        mesh = build::build(&workspace.root, "fast", &["-p", "mesh"])?.remove("mesh").context("cargo did not build mesh")?;
         Ok(String::new())
     })?;
     let tour = Tour { sandbox: Sandbox::new(mesh, kubectl), root: workspace.root };
-    ticks.step("what a former demo left is removed", || tour.sandbox.down())?;
+    ticks.step("Remove any previous demo", || tour.sandbox.down())?;
     if down {
         return Ok(());
     }
-    tour.walk(&ticks).context("the demo failed; `cargo xtask demo --down` removes what is left of it")?;
+    tour.walk(&ticks).context("the demo failed; run `cargo xtask demo --down` to clean up")?;
     tour.farewell(&ticks);
     Ok(())
 }
@@ -62,25 +62,25 @@ struct Tour {
 
 impl Tour {
     fn walk(&self, ticks: &Ticks) -> Result<()> {
-        ticks.loud("three nodes are up and vote", || self.sandbox.up())?;
-        ticks.step("the example app's image is built and imported on every node", || {
+        ticks.loud("Start three voter nodes", || self.sandbox.up())?;
+        ticks.step("Build the example image and import it on every node", || {
             images::import(&self.root, &self.sandbox)
         })?;
-        ticks.step("kubectl applies examples/hello", || self.apply())?;
-        ticks.step("three pods are ready", || self.rolled_out())?;
+        ticks.step("Apply examples/hello with kubectl", || self.apply())?;
+        ticks.step("Wait for three ready pods", || self.rolled_out())?;
         let leader = self.sandbox.leader()?;
         let (caller, other) = self.sandbox.others(&leader)?;
-        ticks.step(&format!("a pod on {caller} waits to call"), || self.start_caller(&caller))?;
-        ticks.step("it reaches the Service by address, name and node port", || self.call_all())?;
-        ticks.step(&format!("{leader}, the leading node, loses power"), || self.sandbox.kill(&leader))?;
+        ticks.step(&format!("Start a client pod on {caller}"), || self.start_caller(&caller))?;
+        ticks.step("Call the Service by cluster IP, DNS name and NodePort", || self.call_all())?;
+        ticks.step(&format!("Power off the leader, {leader}"), || self.sandbox.kill(&leader))?;
         let killed = Instant::now();
         self.sandbox.talk_to(&other)?;
-        ticks.step("the others go on: calls", || calls::settle(&self.sandbox, killed, 2))?;
-        ticks.step("the others go on: writes", || self.write(killed))?;
-        ticks.step(&format!("{leader} comes back"), || self.sandbox.start(&leader))?;
+        ticks.step("Check that the Service still responds", || calls::settle(&self.sandbox, killed, 2))?;
+        ticks.step("Check that the API still accepts writes", || self.write(killed))?;
+        ticks.step(&format!("Restart {leader}"), || self.sandbox.start(&leader))?;
         let back = Instant::now();
-        ticks.step("three pods answer again", || calls::settle(&self.sandbox, back, 3))?;
-        ticks.step("the Service is reached by address, name and node port", || self.call_all())
+        ticks.step("Wait until three pods respond again", || calls::settle(&self.sandbox, back, 3))?;
+        ticks.step("Call the Service again by cluster IP, DNS name and NodePort", || self.call_all())
     }
 
     fn apply(&self) -> Result<String> {
@@ -110,7 +110,7 @@ impl Tour {
             self.sandbox.kubectl(&["-n", "hello", "get", "service", "hello", "-o", "jsonpath={.spec.clusterIP}"])?;
         let mut told = Vec::new();
         for (what, host) in
-            [("address", address.as_str()), ("name", "hello"), ("full name", "hello.hello.svc.cluster.local")]
+            [("address", address.as_str()), ("name", "hello"), ("FQDN", "hello.hello.svc.cluster.local")]
         {
             let calls = calls::from_pod(&self.sandbox, host)?;
             ensure!(calls.failed == 0, "{} of {} calls to {host} failed", calls.failed, calls::CALLS);
@@ -119,22 +119,22 @@ impl Tour {
         for node in self.sandbox.addresses()? {
             let answer = calls::from_outside(&node)?;
             if !answer.contains("hello from") {
-                bail!("port {} of {node} answered {answer:?}", calls::NODE_PORT);
+                bail!("port {} of {node} responded with {answer:?}", calls::NODE_PORT);
             }
         }
-        Ok(format!("pods that answered by {}; and every node's port", told.join(", ")))
+        Ok(format!("pods reached by {}; NodePort works on every node", told.join(", ")))
     }
 
     fn write(&self, killed: Instant) -> Result<String> {
         self.sandbox.kubectl(&["-n", "hello", "create", "configmap", "after", "--from-literal=leader=gone"])?;
-        Ok(format!("written {:.1} s after the kill", killed.elapsed().as_secs_f32()))
+        Ok(format!("write succeeded {:.1} s after the power-off", killed.elapsed().as_secs_f32()))
     }
 
     fn farewell(&self, ticks: &Ticks) {
-        println!("\nDone in {:.1} s. Three nodes keep running; try them:\n", ticks.seconds());
+        println!("\nDone in {:.1} s. The three nodes are still running. Try:\n", ticks.seconds());
         println!("  export KUBECONFIG={}", self.sandbox.kubeconfig().display());
         println!("  {} get pods -A -o wide", self.sandbox.kubectl.display());
         println!("  {} dev status --name {}", self.sandbox.mesh.display(), sandbox::NAME);
-        println!("\nRemove every trace:\n\n  cargo xtask demo --down");
+        println!("\nTo stop them and remove their data:\n\n  cargo xtask demo --down");
     }
 }

@@ -1,8 +1,8 @@
-//! `cargo xtask fuzz`: the parsers of `tests/fuzz`, each for a while, guided by what the inputs reach.
+//! `cargo xtask fuzz`: runs coverage-guided fuzzing on each target in `tests/fuzz`.
 //!
-//! libFuzzer does it, with everything instrumented; that needs no other compiler than ours. Inputs that reached something
-//! new stay in `target/fuzz/corpus/TARGET`, those that broke something in `target/fuzz/broken`.
-//! See <https://llvm.org/docs/LibFuzzer.html>.
+//! It uses libFuzzer (<https://llvm.org/docs/LibFuzzer.html>) with all code instrumented, and needs no other Rust
+//! toolchain. Inputs that add coverage are kept in `target/fuzz/corpus/TARGET`, and failing inputs in
+//! `target/fuzz/broken`.
 
 use std::{
     fs,
@@ -18,49 +18,49 @@ use crate::{
     workspace::{Features, Workspace},
 };
 
-/// What building libFuzzer takes.
+/// The packages needed to build libFuzzer.
 const PACKAGES: &[Need] = &[Need { program: "g++", package: "g++", reason: "builds libFuzzer" }];
 
-/// Counts edges and tells comparisons' operands, as libFuzzer wants it.
+/// Enables the edge counters and comparison tracing that libFuzzer uses.
 const FLAGS: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
     -Cllvm-args=-sanitizer-coverage-trace-compares -Cdebug-assertions=on --cfg fuzzing";
 
-/// MiB that one input may make a parser take.
+/// Memory limit in MiB.
 const MEMORY_MAX: u32 = 1024;
 
-/// Seconds that one input may take.
+/// Timeout per input in seconds.
 const PATIENCE: u32 = 20;
 
-/// Bytes of an input.
+/// Maximum input size in bytes.
 const INPUT_MAX: u32 = 1 << 16;
 
-/// What is fed, and for how long.
+/// Options of `cargo xtask fuzz`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// Names of targets; all if none is given
+    /// Targets to fuzz [default: all]
     targets: Vec<String>,
-    /// How long each is fed
+    /// Time to fuzz each target, in seconds
     #[arg(long, default_value_t = 60)]
     seconds: u32,
 }
 
-/// Builds, feeds, tells what broke.
+/// Builds and runs the fuzzer, and reports the targets that failed.
 ///
 /// # Errors
-/// Where the build fails, a target is not there, or an input broke one.
+/// Fails if the build fails, a target does not exist, or an input causes a failure.
 pub(crate) fn run(options: &Options) -> Result<()> {
     system::install(test::PACKAGES)?;
     system::install(PACKAGES)?;
     let workspace = Workspace::load(Features::Default)?;
     let place = workspace.root.join("target/fuzz");
     let program = build(&workspace.root, &place)?;
-    let listed = Command::new(&program).env("FUZZ_LIST", "1").output().context("cannot ask for the targets")?;
+    let listed = Command::new(&program).env("FUZZ_LIST", "1").output().context("cannot list the fuzz targets")?;
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
     let known: Vec<&str> = listed.lines().collect();
     let named: Vec<&str> = options.targets.iter().map(String::as_str).collect();
     if let Some(stranger) = named.iter().find(|name| !known.contains(name)) {
-        bail!("there is no target {stranger:?}; there are: {}", known.join(", "));
+        bail!("unknown target {stranger:?}; the targets are: {}", known.join(", "));
     }
     let mut broken = Vec::new();
     for name in if named.is_empty() { &known } else { &named } {
@@ -68,14 +68,14 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             broken.push(*name);
         }
     }
-    ensure!(broken.is_empty(), "broken: {}; the inputs are in {}", broken.join(", "), place.join("broken").display());
+    ensure!(broken.is_empty(), "failed targets: {}; the inputs are in {}", broken.join(", "), place.join("broken").display());
     Ok(())
 }
 
-/// The program that feeds them. Named by its target, so that build scripts stay without counters.
+/// Builds the fuzzer. An explicit target keeps the instrumentation out of build scripts.
 fn build(root: &Path, place: &Path) -> Result<PathBuf> {
     let own = root.join("tests/fuzz/fuzz");
-    // What it depends on is what the workspace does.
+    // Use the same dependency versions as the workspace.
     fs::copy(root.join("Cargo.lock"), own.join("Cargo.lock")).context("cannot copy Cargo.lock")?;
     let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let mut command = cargo(&["build", "--release", "--target", &target, "--target-dir"]);
@@ -83,7 +83,7 @@ fn build(root: &Path, place: &Path) -> Result<PathBuf> {
     Ok(place.join(target).join("release/guided"))
 }
 
-/// Whether no input broke the target.
+/// Fuzzes one target. Returns whether no input caused a failure.
 fn feed(program: &Path, place: &Path, name: &str, seconds: u32) -> Result<bool> {
     let folder = |kind: &str| place.join(kind).join(name.replace(' ', "-"));
     let (corpus, broken) = (folder("corpus"), folder("broken"));

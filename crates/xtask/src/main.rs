@@ -1,6 +1,6 @@
 //! Builds, checks and tests the workspace: `cargo xtask <command>`.
 //!
-//! One file per command; each says what it needs and what to do when that is missing.
+//! Each command has its own module, and reports any missing tool with instructions to install it.
 
 mod bench;
 mod build;
@@ -25,37 +25,38 @@ use workspace::{Features, Workspace};
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask", about = "Builds, checks and tests the workspace")]
 enum Xtask {
-    /// Check everything that CI checks, writing nothing: tidy, codegen, format, clippy, docs, licences
+    /// Run all CI checks without modifying files: tidy, codegen, format, clippy, docs and licences
     Verify,
-    /// Write what `verify` would complain of, where that can be done by a program: codegen, format, clippy's sure fixes
+    /// Apply the automatic fixes for `verify`: codegen, format and clippy's safe fixes
     Fix,
-    /// Run the tests, after installing the system packages they need
+    /// Install the required system packages and run the tests
     Test {
-        /// Only tests whose name contains one of these
+        /// Run only the tests whose name contains one of these strings
         filters: Vec<String>,
     },
-    /// Show what works: three nodes on this machine run a Deployment behind a Service and survive the death of the leading
-    /// one; leaves them running
+    /// Start three local nodes, run a Deployment behind a Service, kill the leader and show that the cluster survives.
+    /// Leaves the nodes running
     Demo {
-        /// End what a former demo left running and remove every trace of it
+        /// Stop the previous demo and remove all its data
         #[arg(long)]
         down: bool,
     },
-    /// Make packages of `mesh` for Debian and for RPM, a tarball, a list of what is in it and checksums
+    /// Build Debian and RPM packages and a tarball of `mesh`, with a software bill of materials and checksums
     Package(package::Options),
-    /// Measure nodes: requests, scheduling, memory, starts, pods, fail-over, traffic; one row each, beside references
+    /// Benchmark requests, scheduling, memory, startup, pods, failover and network traffic against reference values
     Bench(bench::Options),
-    /// Break five nodes on this machine for hours while clients write, read and watch, and judge what they saw
+    /// Inject faults into five local nodes for hours while clients write, read and watch, then check what the clients
+    /// observed
     Soak(soak::Options),
-    /// Feed every parser of strangers' bytes with what reaches more and more of it, and tell what breaks
+    /// Fuzz the parsers of untrusted input and report failures
     Fuzz(fuzz::Options),
-    /// Check the rules of this code base: layers, file headers and sizes, tests without sleeps (under two seconds)
+    /// Check the repository's rules: layering, file headers and sizes, and no sleeps in tests (takes under two seconds)
     Tidy,
-    /// Check licences, sources and advisories of what we depend on, with cargo-deny; part of `verify`
+    /// Check the licences, sources and advisories of dependencies with cargo-deny. Also part of `verify`
     Deny,
-    /// Write the tables derived from dependencies (type facts)
+    /// Generate the API schema tables from dependencies
     Codegen {
-        /// Only compare with the checked-in tables
+        /// Only check that the committed tables are up to date
         #[arg(long)]
         check: bool,
     },

@@ -1,7 +1,7 @@
-//! `cargo xtask soak`: hours of faults on five nodes under load, and a judge at the end.
+//! `cargo xtask soak`: injects faults into five nodes under load for hours, then checks the results.
 //!
-//! What breaks and judges is `examples/soak` of `tests/cluster`; this builds it with the binary under test. Its exit code is
-//! a failure where anything was lost or wrong, or if no write was acknowledged for 30 s while a quorum was connected.
+//! This builds and runs `examples/soak` of `tests/cluster` with the binary under test. It fails if anything was lost or
+//! incorrect, or if no write was acknowledged for 30 s while a quorum was connected.
 
 use anyhow::{Context, Result};
 use std::process::Command;
@@ -13,32 +13,32 @@ use crate::{
     workspace::{Features, Workspace},
 };
 
-/// How long, and which faults.
+/// Options of `cargo xtask soak`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// How long faults follow each other, one about every minute; parts of hours will do
+    /// Hours of fault injection, at about one fault per minute. May be fractional
     #[arg(long, default_value_t = 1.0)]
     hours: f64,
-    /// What the faults are drawn from: the same seed draws the same
+    /// Random seed. The same seed produces the same faults
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// How often the leader is killed before that, for the figures of fail-over
+    /// Number of leader kills before the faults, to measure failover
     #[arg(long, default_value_t = 32)]
     kills: u32,
-    /// How often a machine loses power after that, for the figures of withdrawal
+    /// Number of power losses after the faults, to measure endpoint withdrawal
     #[arg(long, default_value_t = 20)]
     machines: u32,
 }
 
-/// Builds, breaks, judges.
+/// Builds and runs the soak test.
 ///
 /// # Errors
-/// Where the build fails, or anything was lost, applied twice, read stale or not told.
+/// Fails if the build fails, or if a write was lost, applied twice, read stale or missing from a watch.
 pub(crate) fn run(options: &Options) -> Result<()> {
     system::install(PACKAGES)?;
     let workspace = Workspace::load(Features::Default)?;
     let built = build(&workspace.root, "fast", &["-p", "mesh", "-p", "cluster", "--bin", "mesh", "--example", "soak"])?;
-    let program = |name: &str| built.get(name).with_context(|| format!("cargo built no {name}"));
+    let program = |name: &str| built.get(name).with_context(|| format!("cargo did not build {name}"));
     let mut command = Command::new(program("soak")?);
     command.args(["--hours", &options.hours.to_string(), "--seed", &options.seed.to_string()]);
     command.args(["--kills", &options.kills.to_string()]);

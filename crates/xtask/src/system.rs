@@ -1,7 +1,6 @@
-//! Programs outside of the Rust toolchain: whether they are there, and running them.
+//! Finds, installs and runs tools outside the Rust toolchain.
 //!
-//! Main type: [`Need`], one row per program. Installing is Debian's `apt-get`, as root; elsewhere the user gets the one
-//! line to run.
+//! As root on Debian, missing packages are installed with `apt-get`. Otherwise the user is shown the command to run.
 
 use anyhow::{Context, Result, bail, ensure};
 use std::{
@@ -11,21 +10,21 @@ use std::{
     process::Command,
 };
 
-/// A program that a command needs, and the Debian package that has it.
+/// A required tool and the Debian package that provides it.
 #[derive(Debug)]
 pub(crate) struct Need {
-    /// What is looked for on the `PATH`.
+    /// The binary to find on the `PATH`.
     pub(crate) program: &'static str,
-    /// Where it comes from.
+    /// The Debian package.
     pub(crate) package: &'static str,
-    /// What it is for.
+    /// Why it is needed.
     pub(crate) reason: &'static str,
 }
 
-/// Installs what is missing.
+/// Installs the missing tools.
 ///
 /// # Errors
-/// With the line to run, where this machine has no apt or we are not root.
+/// Fails with the command to run if apt is unavailable or this is not root.
 pub(crate) fn install(needs: &[Need]) -> Result<()> {
     let missing: Vec<&Need> = needs.iter().filter(|need| find(need.program).is_none()).collect();
     if missing.is_empty() {
@@ -45,12 +44,13 @@ pub(crate) fn install(needs: &[Need]) -> Result<()> {
     apt_get(&arguments)
 }
 
-/// Unpacks a program's Debian package into `folder`, without installing anything. `apt`: options for apt, with lists that we may write.
+/// Unpacks a tool's Debian package into a directory without installing it. `apt` holds options that select writable
+/// package lists.
 ///
 /// # Errors
-/// Where apt is missing or cannot find the package.
+/// Fails if apt is missing or cannot find the package.
 pub(crate) fn unpack(need: &Need, folder: &Path, apt: &[String]) -> Result<()> {
-    std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
+    std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
     let update: Vec<&str> = apt.iter().map(String::as_str).chain(["update", "-qq"]).collect();
     apt_get(&update)?;
     let mut download = Command::new("apt-get");
@@ -73,15 +73,15 @@ fn archive(folder: &Path, package: &str) -> Result<PathBuf> {
     found.pop().context("apt-get downloaded nothing")
 }
 
-/// The file that a program's name means, as the shell would find it.
+/// Finds a binary on the `PATH`.
 pub(crate) fn find(program: &str) -> Option<PathBuf> {
     env::split_paths(&env::var_os("PATH")?).map(|folder| folder.join(program)).find(|path| path.is_file())
 }
 
-/// Runs a command in view of the user.
+/// Runs a command with its output visible to the user.
 ///
 /// # Errors
-/// When it cannot be started or fails; names the command.
+/// Fails with the command line if it cannot start or exits with an error.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     let line = words.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" ");
@@ -94,9 +94,9 @@ fn apt_get(arguments: &[&str]) -> Result<()> {
     run(Command::new("apt-get").args(arguments).env("DEBIAN_FRONTEND", "noninteractive"))
 }
 
-/// Whether we may do anything.
+/// Returns whether this process runs as root.
 pub(crate) fn is_root() -> bool {
-    // The owner of our own process directory is who we are.
+    // `/proc/self` is owned by the process's user.
     use std::os::unix::fs::MetadataExt;
     std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0)
 }
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failing_command_is_named() {
+    fn error_includes_command_line() {
         let error = run(Command::new("sh").args(["-c", "exit 3"])).expect_err("it fails");
         assert!(error.to_string().contains("sh -c exit 3"), "{error}");
     }

@@ -1,7 +1,8 @@
-//! `cargo xtask tidy`: the rules of this code base that no compiler checks. Reads sources and `cargo metadata` only.
+//! `cargo xtask tidy`: checks the repository rules that the compiler cannot. Reads only the sources and
+//! `cargo metadata`.
 //!
-//! [`layers`] checks who may depend on whom, [`sources`] what files look like, [`paths`] the fields that
-//! are read. A rule is a row: what it finds, why it exists, what to do about it. Main type: [`Rule`].
+//! [`layers`] checks dependencies between crates, [`sources`] the source files, and [`paths`] the object fields that
+//! the code reads. Each [`Rule`] has a check, a reason and a suggested fix.
 
 mod cycles;
 mod layers;
@@ -12,7 +13,7 @@ use crate::workspace::Workspace;
 use anyhow::{Result, bail};
 use sources::Source;
 
-/// Crates that decide.
+/// The crates that contain only pure logic.
 const PURE: &[&str] = &[
     "api",
     "api-types",
@@ -33,20 +34,20 @@ const PURE: &[&str] = &[
 struct Rule {
     /// Short name.
     name: &'static str,
-    /// Why it exists.
+    /// Why the rule exists.
     reason: &'static str,
-    /// What to do when it is broken.
+    /// How to fix a violation.
     remedy: &'static str,
-    /// Whether breaking it fails the check, or only warns.
+    /// Whether a violation is an error instead of a warning.
     refuse: bool,
-    /// The places that break it.
+    /// Returns the violations.
     find: fn(&Workspace, &[Source]) -> Vec<String>,
 }
 
-/// Checks all rules.
+/// Checks all rules and prints the violations.
 ///
 /// # Errors
-/// When one is broken; all findings were printed.
+/// Fails if a rule that is an error is violated.
 pub(crate) fn run(workspace: &Workspace) -> Result<()> {
     let sources = sources::read(&workspace.root)?;
     let mut refused = 0;
@@ -55,13 +56,13 @@ pub(crate) fn run(workspace: &Workspace) -> Result<()> {
         if found.is_empty() {
             continue;
         }
-        let weight = if rule.refuse { "refused" } else { "warning" };
+        let weight = if rule.refuse { "error" } else { "warning" };
         eprintln!("tidy: {} ({weight}): {}. {}.", rule.name, rule.reason, rule.remedy);
         found.iter().for_each(|place| eprintln!("  {place}"));
         refused += if rule.refuse { found.len() } else { 0 };
     }
     match refused {
         0 => Ok(()),
-        count => bail!("{count} places break the rules"),
+        count => bail!("{count} rule violations"),
     }
 }

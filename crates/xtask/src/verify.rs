@@ -1,4 +1,4 @@
-//! `cargo xtask verify` and `fix`: the gate, and what can be repaired by a program. `verify` only reads; CI runs it.
+//! `cargo xtask verify`, the read-only checks that CI runs, and `cargo xtask fix`, which applies automatic fixes.
 
 use crate::{
     codegen, prerequisites,
@@ -10,13 +10,13 @@ use crate::{
 use anyhow::{Result, bail};
 use std::{path::PathBuf, time::Instant};
 
-/// A check: what it is called and what it does.
+/// A named check or fix.
 struct Step {
     name: &'static str,
     run: fn() -> Result<()>,
 }
 
-/// Cheapest first.
+/// The checks, cheapest first.
 const CHECKS: &[Step] = &[
     Step { name: "tidy", run: || tidy::run(&Workspace::load(Features::Default)?) },
     Step { name: "codegen", run: || codegen::run(&Workspace::load(Features::All)?, true) },
@@ -32,21 +32,21 @@ const FIXES: &[Step] = &[
     Step { name: "format", run: || run(&mut cargo(&["fmt", "--all"])) },
 ];
 
-/// In the tests' profile, so that build scripts and macros are built once for both.
+/// Uses the tests' profile, so that build scripts and macros are built only once.
 const CLIPPY: &[&str] = &["clippy", "--workspace", "--all-targets", "--locked", "--quiet", "--profile", "fast"];
 
-/// Runs all checks, also after one failed, and sums up.
+/// Runs all checks, even after a failure, and prints a summary.
 ///
 /// # Errors
-/// When a check fails.
+/// Fails if any check fails.
 pub(crate) fn verify() -> Result<()> {
     all(CHECKS)
 }
 
-/// Writes what a program can repair.
+/// Applies the automatic fixes.
 ///
 /// # Errors
-/// When a tool fails.
+/// Fails if a tool fails.
 pub(crate) fn fix() -> Result<()> {
     all(FIXES)
 }
@@ -68,7 +68,7 @@ fn all(steps: &[Step]) -> Result<()> {
     }
     match failed.is_empty() {
         true => Ok(()),
-        false => bail!("failed: {} (`cargo xtask fix` repairs format and codegen)", failed.join(", ")),
+        false => bail!("failed: {} (`cargo xtask fix` fixes format and codegen)", failed.join(", ")),
     }
 }
 
@@ -77,24 +77,25 @@ fn docs() -> Result<()> {
         .env("RUSTDOCFLAGS", "-D warnings"))
 }
 
-/// Licences, sources and advisories.
+/// Checks licences, sources and advisories.
 ///
 /// # Errors
-/// Where `deny.toml` refuses something.
+/// Fails if `deny.toml` rejects something.
 pub(crate) fn deny() -> Result<()> {
     if find("cargo-deny").is_none() {
         return prerequisites::skip("the licence check needs cargo-deny (`cargo install --locked cargo-deny`)");
     }
-    // Never from the network: the advisories lie on GitHub, which not every builder reaches. A copy counts for 90 days.
+    // Run offline, because the advisory database is on GitHub, which not every builder can reach. A cached copy is
+    // valid for 90 days.
     run(&mut cargo(&["deny", "--offline", "--workspace", "check", "bans", "licenses", "sources"]))?;
     if !has_advisories() {
-        println!("advisories skipped: there is no copy of their database (`cargo deny fetch db`)");
+        println!("advisories skipped: the advisory database is not cached (`cargo deny fetch db`)");
         return Ok(());
     }
     run(&mut cargo(&["deny", "--offline", "--workspace", "check", "advisories"]))
 }
 
-/// Whether there is a copy of the advisory database from an earlier time.
+/// Returns whether the advisory database is cached.
 fn has_advisories() -> bool {
     let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
     let home = home.or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".cargo")));

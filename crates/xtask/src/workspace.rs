@@ -1,4 +1,4 @@
-//! What `cargo metadata` says about this workspace. Main type: [`Workspace`].
+//! Parses `cargo metadata` for this workspace.
 
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
@@ -7,11 +7,11 @@ use std::{collections::BTreeMap, path::PathBuf, process::Command};
 /// The workspace, its packages and how they depend on each other, as resolved in `Cargo.lock`.
 #[derive(Debug)]
 pub(crate) struct Workspace {
-    /// The folder of the root `Cargo.toml`.
+    /// The directory of the root `Cargo.toml`.
     pub root: PathBuf,
-    /// All packages by id, ours and foreign.
+    /// All packages by ID, including external ones.
     pub packages: BTreeMap<String, Package>,
-    /// Ids of our own packages.
+    /// The IDs of the workspace members.
     pub members: Vec<String>,
     /// Resolved dependencies by package id.
     pub nodes: BTreeMap<String, Node>,
@@ -28,27 +28,27 @@ pub(crate) struct Package {
     pub manifest_path: PathBuf,
 }
 
-/// What one package resolves to.
+/// A package's resolved dependencies and features.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Node {
     /// The package's id.
     pub id: String,
-    /// Packages it uses.
+    /// Its dependencies.
     pub deps: Vec<Dependency>,
-    /// Its features that are on.
+    /// Its enabled features.
     pub features: Vec<String>,
 }
 
-/// One use of a package.
+/// A dependency edge.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Dependency {
-    /// The used package's id.
+    /// The dependency's package ID.
     pub pkg: String,
-    /// How it is used.
+    /// The dependency kinds.
     pub dep_kinds: Vec<DependencyKind>,
 }
 
-/// How a package is used: normally (`None`), in tests (`dev`), in build scripts (`build`).
+/// A dependency kind: normal (`None`), `dev` or `build`.
 #[derive(Debug, Deserialize)]
 pub(crate) struct DependencyKind {
     /// `None` for a normal dependency.
@@ -68,20 +68,20 @@ struct Resolve {
     nodes: Vec<Node>,
 }
 
-/// Which features the answer covers.
+/// Which features to resolve.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Features {
-    /// What a build of the workspace uses.
+    /// The default features.
     Default,
-    /// Also what is optional: the source crates of `codegen`.
+    /// All features, which adds the optional source crates of `codegen`.
     All,
 }
 
 impl Workspace {
-    /// Asks cargo. Downloads sources that are missing.
+    /// Runs `cargo metadata`, which downloads missing sources.
     ///
     /// # Errors
-    /// When cargo fails; its own message went to stderr.
+    /// Fails if cargo fails. Its message goes to standard error.
     pub(crate) fn load(features: Features) -> Result<Self> {
         let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         command.args(["metadata", "--format-version", "1", "--locked"]);
@@ -93,12 +93,12 @@ impl Workspace {
         Self::from_metadata(&output.stdout)
     }
 
-    /// Reads what `cargo metadata` wrote.
+    /// Parses the output of `cargo metadata`.
     ///
     /// # Errors
-    /// When it is not of the form we know.
+    /// Fails if it has an unexpected format.
     pub(crate) fn from_metadata(json: &[u8]) -> Result<Self> {
-        let metadata: Metadata = serde_json::from_slice(json).context("cargo metadata is not as expected")?;
+        let metadata: Metadata = serde_json::from_slice(json).context("cannot parse the output of cargo metadata")?;
         Ok(Self {
             root: metadata.workspace_root,
             packages: metadata.packages.into_iter().map(|package| (package.id.clone(), package)).collect(),
@@ -107,13 +107,13 @@ impl Workspace {
         })
     }
 
-    /// The folder with the sources of the package `name`.
+    /// Returns the source directory of the package `name`.
     ///
     /// # Errors
-    /// When no such package is in the resolved graph.
+    /// Fails if the package is not in the resolved graph.
     pub(crate) fn source_of(&self, name: &str) -> Result<PathBuf> {
         let package = self.packages.values().find(|package| package.name == name);
         let manifest = package.with_context(|| format!("{name} is not among the dependencies"))?.manifest_path.clone();
-        manifest.parent().map(PathBuf::from).context("a manifest has a folder")
+        manifest.parent().map(PathBuf::from).context("the manifest has no parent directory")
     }
 }

@@ -1,4 +1,4 @@
-//! Answers of upstream servers, kept for a while. Main type: [`Cache`]. Spec: RFC 2308.
+//! Caches upstream responses, including negative ones (RFC 2308).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,27 +7,27 @@ use std::time::{Duration, Instant};
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{RData, Record};
 
-/// Answers kept; past it those that are over go, or else all.
+/// Maximum entries. When the cache is full, expired entries are evicted, or all of them if none has expired.
 const ENTRIES: usize = 4096;
 
-/// Records of an answer that is kept: bounds what the cache holds.
+/// Maximum records in a cached response, which bounds the cache's memory.
 const RECORDS: usize = 64;
 
-/// Longest time an answer is kept, in seconds: what the default of CoreDNS on Kubernetes is.
+/// Maximum cache time in seconds. Matches the CoreDNS default on Kubernetes.
 const SECONDS: u32 = 30;
 
-/// What an answer is to.
+/// Identifies a query.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Key {
     /// In lower case.
     pub(super) name: String,
-    /// Number of the type of records.
+    /// The record type.
     pub(super) kind: u16,
-    /// Signatures wanted, checks not wanted.
+    /// The DO (DNSSEC OK) and CD (checking disabled) flags.
     pub(super) flags: (bool, bool),
 }
 
-/// See the file's head.
+/// A bounded cache of responses.
 #[derive(Debug, Default)]
 pub(super) struct Cache(HashMap<Key, Kept>);
 
@@ -39,7 +39,7 @@ struct Kept {
 }
 
 impl Cache {
-    /// An answer that still holds, its records older by the time it lay here.
+    /// Returns an unexpired response, with its TTLs reduced by its age.
     pub(super) fn get(&mut self, key: &Key, now: Instant) -> Option<Arc<Message>> {
         let kept = self.0.get(key)?;
         if kept.until <= now {
@@ -57,7 +57,7 @@ impl Cache {
         Some(Arc::new(message))
     }
 
-    /// Keeps an answer for as long as it says, within bounds.
+    /// Caches a response for its TTL, up to the maximum.
     pub(super) fn put(&mut self, key: Key, message: &Arc<Message>, now: Instant) {
         let Some(seconds) = lifetime(message).filter(|seconds| *seconds > 0) else { return };
         if self.0.len() >= ENTRIES {
@@ -70,13 +70,12 @@ impl Cache {
         self.0.insert(key, Kept { since: now, until, message: message.clone() });
     }
 
-    /// Forgets everything.
     pub(super) fn clear(&mut self) {
         self.0.clear();
     }
 }
 
-/// Seconds for which an answer holds; `None` where it does not say, or is too large to keep.
+/// Returns a response's TTL in seconds, or `None` if it has none or is too large to cache.
 fn lifetime(message: &Message) -> Option<u32> {
     let all = || message.all_sections();
     if all().count() > RECORDS || message.metadata.truncation {
@@ -117,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_age_and_end() {
+    fn entries_age_and_expire() {
         let (mut cache, start) = (Cache::default(), Instant::now());
         cache.put(key("a"), &message(20), start);
         cache.put(key("long"), &message(3600), start);
@@ -131,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn holds_no_more_than_its_bound() {
+    fn size_is_bounded() {
         let (mut cache, start) = (Cache::default(), Instant::now());
         (0..ENTRIES * 2).for_each(|index| cache.put(key(&index.to_string()), &message(20), start));
         assert!(cache.0.len() <= ENTRIES);

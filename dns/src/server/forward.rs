@@ -1,7 +1,7 @@
-//! Asks upstream servers. Main type: [`Forwarder`].
+//! Forwards queries to upstream servers.
 //!
-//! Equal questions at the same time are one: that saves work, and a question that comes back to us through others waits for
-//! itself and ends with its time-out instead of going round.
+//! Concurrent identical queries share one upstream request. This saves work and breaks forwarding loops: a query that
+//! comes back to this server waits for itself and times out.
 
 use std::collections::HashMap;
 use std::io;
@@ -24,43 +24,43 @@ use super::message::labels;
 use super::upstream::Upstream;
 use crate::metrics::Metrics;
 
-/// Wait for one server's answer. Resolvers of the C library wait 5 s for us, so there is time for two.
+/// Timeout per server. libc resolvers wait 5 s, which leaves time for two servers.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A server that has not answered after so long gets company: the next one is asked too.
+/// If a server has not responded after this long, the next one is also queried.
 const IMPATIENCE: Duration = Duration::from_millis(250);
 
-/// A server that was slower than another is asked last for so long.
+/// A server that was slower than another is queried last for this long.
 const LAST_FOR: Duration = Duration::from_secs(30);
 
-/// Longest time for all servers together: after it no client waits any more.
+/// Overall timeout. Clients have given up by then.
 const DEADLINE: Duration = Duration::from_secs(6);
 
-/// Times all servers are asked before the client is told that it failed.
+/// How many times each server is tried before the query fails.
 const ROUNDS: usize = 2;
 
-/// Largest answer taken over UDP, in bytes.
+/// Maximum UDP response size in bytes.
 const UDP_MAX: u16 = 1232;
 
-/// Nobody answered.
+/// No upstream server responded.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("no upstream server answered")]
 pub(super) struct Unanswered;
 
 type Outcome = Result<Arc<Message>, Unanswered>;
 
-/// See the file's head.
+/// A caching forwarder.
 #[derive(Debug)]
 pub(super) struct Forwarder {
     upstream: RwLock<Upstream>,
     cache: Mutex<Cache>,
     flights: Mutex<HashMap<Key, watch::Receiver<Option<Outcome>>>>,
-    /// Servers that others outran, and when.
+    /// When each server was last outpaced by another or failed.
     slow: Mutex<HashMap<SocketAddr, Instant>>,
     metrics: Metrics,
 }
 
-/// A question under way; whoever waits for it is let go when it ends, however it ends.
+/// An in-flight query. Dropping it releases all waiters.
 struct Flight<'a> {
     forwarder: &'a Forwarder,
     key: Key,
@@ -93,10 +93,10 @@ impl Forwarder {
         }
     }
 
-    /// An answer, from the cache or from upstream.
+    /// Resolves a query from the cache or from upstream.
     ///
     /// # Errors
-    /// [`Unanswered`].
+    /// Fails if no server responds.
     pub(super) async fn ask(&self, query: Query, dnssec: bool, unchecked: bool) -> Outcome {
         let key =
             Key { name: labels(&query.name).join("."), kind: query.query_type.into(), flags: (dnssec, unchecked) };
@@ -122,7 +122,7 @@ impl Forwarder {
         }
     }
 
-    /// Begins a flight, or tells of one that is under way.
+    /// Starts a flight, or returns a receiver for the one that is in progress.
     fn board(&self, key: &Key) -> Result<Flight<'_>, watch::Receiver<Option<Outcome>>> {
         let mut flights = self.flights.lock();
         if let Some(flight) = flights.get(key) {
@@ -152,11 +152,11 @@ impl Forwarder {
                             self.outran(&waiting);
                             return Ok(Arc::new(answer));
                         }
-                        // What a server has no answer for, another may have.
+                        // Another server may have a usable response.
                         Ok(answer) => last = Some(answer),
                         Err(error) => {
                             self.outran(&[server]);
-                            debug!(%error, %server, name = %query.name, "no answer from upstream");
+                            debug!(%error, %server, name = %query.name, "upstream query failed");
                         }
                     }
                 }
@@ -166,7 +166,7 @@ impl Forwarder {
         }
     }
 
-    /// The servers, those that were slow of late at the end.
+    /// Returns the servers, with recently slow ones last.
     fn in_order(&self) -> Vec<SocketAddr> {
         let (mut servers, slow) = (self.upstream.read().servers.clone(), self.slow.lock());
         servers.sort_by_key(|server| slow.get(server).is_some_and(|since| since.elapsed() < LAST_FOR));
@@ -200,7 +200,7 @@ async fn exchange(server: SocketAddr, query: &Query, dnssec: bool, unchecked: bo
     Ok(answer)
 }
 
-/// A socket of its own for every question: its port is one more thing to guess for who would forge an answer.
+/// Uses a new socket for each query, so that a spoofer must also guess the source port.
 async fn over_udp(server: SocketAddr, packet: &[u8], asked: &Message) -> io::Result<Message> {
     let any: SocketAddr = match server {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
@@ -228,7 +228,7 @@ async fn over_tcp(server: SocketAddr, packet: &[u8], asked: &Message) -> io::Res
     read(&buffer, asked).ok_or_else(|| io::Error::from(io::ErrorKind::InvalidData))
 }
 
-/// The answer in a packet, if it is one to this question.
+/// Parses a packet if it is the response to `request`.
 fn read(packet: &[u8], asked: &Message) -> Option<Message> {
     let answer = Message::from_vec(packet).ok()?;
     let fits = answer.metadata.message_type == MessageType::Response

@@ -1,10 +1,10 @@
-//! What fuzz targets (`tests/fuzz`) reach of the reader of packets, which is private. For nothing else.
+//! Exposes the private packet parser to the fuzz targets in `tests/fuzz`. Not for other use.
 
 use super::message::{Question, Refused};
 use super::resolve::{Begun, begin};
 use crate::zone::Zone;
 
-/// What a packet is answered with from the zone alone; nothing where it is dropped, or upstream has to be asked.
+/// Returns the response from the zone alone, or `None` if the packet is dropped or must be forwarded.
 pub fn answer(zone: &Zone, packet: &[u8]) -> Option<Vec<u8>> {
     match Question::read(packet) {
         Err(Refused::Dropped) => None,

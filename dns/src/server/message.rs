@@ -1,4 +1,4 @@
-//! Questions and answers on the wire. Main type: [`Question`].
+//! Parses queries and encodes responses.
 
 use hickory_proto::op::{Edns, Message, MessageType, Metadata, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, NS, PTR, SOA, SRV, TXT};
@@ -7,16 +7,16 @@ use std::net::IpAddr;
 
 use crate::zone::{Data, Kind, Record, TTL};
 
-/// Largest answer over UDP, in bytes: fits every path without fragments.
+/// Maximum UDP response size in bytes, which avoids fragmentation on any path.
 const UDP_MAX: u16 = 1232;
 
-/// Largest answer over UDP to a client that does not say what it takes.
+/// Maximum UDP response size for a client without EDNS.
 const UDP_PLAIN: u16 = 512;
 
 /// Largest message over TCP.
 pub(super) const TCP_MAX: u16 = u16::MAX;
 
-/// One question of a client, and what its answer needs.
+/// A client's query, with what is needed to build its response.
 #[derive(Clone, Debug)]
 pub(super) struct Question {
     metadata: Metadata,
@@ -24,17 +24,17 @@ pub(super) struct Question {
     edns: Option<Edns>,
 }
 
-/// What is wrong with a packet.
+/// The outcome for an invalid packet.
 #[derive(Debug)]
 pub(super) enum Refused {
-    /// Not even to be answered.
+    /// Drop it without a response.
     Dropped,
-    /// The answer.
+    /// Send this error response.
     Answer(Vec<u8>),
 }
 
 impl Question {
-    /// Reads a client's packet.
+    /// Parses a client's packet.
     pub(super) fn read(packet: &[u8]) -> Result<Self, Refused> {
         let message = match Message::from_vec(packet) {
             Ok(message) if message.metadata.message_type == MessageType::Query => message,
@@ -56,22 +56,21 @@ impl Question {
         Err(Refused::Answer(question.encode(question.reply(refusal), UDP_PLAIN)))
     }
 
-    /// What is asked.
     pub(super) fn query(&self) -> &Query {
         &self.query
     }
 
-    /// Whether signatures are wanted.
+    /// Returns whether the DO (DNSSEC OK) flag is set.
     pub(super) fn wants_dnssec(&self) -> bool {
         self.edns.as_ref().is_some_and(|edns| edns.flags().dnssec_ok)
     }
 
-    /// Whether upstream is to leave out its own checks.
+    /// Returns whether the CD (checking disabled) flag is set.
     pub(super) fn is_unchecked(&self) -> bool {
         self.metadata.checking_disabled
     }
 
-    /// The kind of records asked for.
+    /// Returns the requested record type.
     pub(super) fn kind(&self) -> Kind {
         match self.query.query_type {
             RecordType::A => Kind::A,
@@ -86,12 +85,12 @@ impl Question {
         }
     }
 
-    /// Most bytes of an answer over UDP.
+    /// Returns the maximum UDP response size.
     pub(super) fn udp_limit(&self) -> u16 {
         self.edns.as_ref().map_or(UDP_PLAIN, |edns| edns.max_payload().clamp(UDP_PLAIN, UDP_MAX))
     }
 
-    /// An answer without records.
+    /// Builds a response without records.
     pub(super) fn reply(&self, code: ResponseCode) -> Message {
         let mut message = Message::response(self.metadata.id, self.metadata.op_code);
         message.metadata = Metadata::response_from_request(&self.metadata);
@@ -108,13 +107,13 @@ impl Question {
         message
     }
 
-    /// The bytes of an answer; cut to the question where it has more than `limit`, so that the client asks over TCP.
+    /// Encodes a response. If it exceeds `limit`, it is truncated so that the client retries over TCP.
     pub(super) fn encode(&self, message: Message, limit: u16) -> Vec<u8> {
         let fits = |bytes: &Vec<u8>| bytes.len() <= usize::from(limit);
         if let Some(bytes) = message.to_vec().ok().filter(fits) {
             return bytes;
         }
-        // What only helps goes first.
+        // Drop the additional section first.
         let mut lean = message;
         lean.additionals.clear();
         if let Some(bytes) = lean.to_vec().ok().filter(fits) {
@@ -123,7 +122,7 @@ impl Question {
         lean.truncate().to_vec().unwrap_or_default()
     }
 
-    /// A record of the zone on the wire.
+    /// Converts a zone record to its wire form.
     pub(super) fn record(&self, record: Record) -> Option<WireRecord> {
         let name = match &record.name {
             None => self.query.name.clone(),
@@ -143,12 +142,12 @@ impl Question {
     }
 }
 
-/// Asks for what is no type of records.
+/// Returns whether the query type is a meta type instead of a record type.
 fn is_meta(kind: RecordType) -> bool {
     matches!(kind, RecordType::AXFR | RecordType::IXFR | RecordType::ANY | RecordType::OPT | RecordType::ZERO)
 }
 
-/// A name whose labels are separated by dots; `None` if one is too long.
+/// Parses a dotted name. Returns `None` if a label is too long.
 pub(super) fn name(text: &str) -> Option<Name> {
     Name::from_labels(text.split('.').filter(|label| !label.is_empty()).map(str::as_bytes)).ok()
 }
@@ -164,9 +163,9 @@ fn soa(zone: Option<&str>, asked: &Name, serial: u32) -> Option<RData> {
     Some(RData::SOA(SOA::new(below("ns.dns")?, below("hostmaster")?, serial, 7200, 1800, 86_400, TTL)))
 }
 
-/// An answer to what could not be read, if at least its number could.
+/// Returns a FORMERR response to an unparsable packet if its header is readable.
 fn malformed(packet: &[u8]) -> Refused {
-    // Twelve bytes are a head; its third tells whether it is a question.
+    // The header has twelve bytes, and the third has the QR flag.
     let (Some(id), Some(flags)) = (packet.first_chunk::<2>(), packet.get(2).filter(|_| packet.len() >= 12)) else {
         return Refused::Dropped;
     };

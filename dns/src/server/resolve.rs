@@ -1,4 +1,4 @@
-//! What a question is answered with: from the zone at once, or after asking upstream. Main function: [`begin`].
+//! Resolves a query from the cluster zone, and from upstream if necessary.
 
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::Record as WireRecord;
@@ -7,26 +7,26 @@ use super::Shared;
 use super::message::{Question, labels, name};
 use crate::zone::{Answer, Data, Kind, Record, Zone};
 
-/// Aliases followed within the zone; more are a ring.
+/// Maximum CNAMEs followed within the zone. More indicate a loop.
 const ALIASES: usize = 8;
 
-/// How far the zone gets.
+/// The result of a zone lookup.
 pub(super) enum Begun {
-    /// The whole answer.
+    /// The complete response.
     Done(Message),
-    /// Upstream has to be asked.
+    /// The query must be forwarded.
     Ask(Open),
 }
 
-/// An answer that lacks what upstream says.
+/// A partial response that needs an upstream lookup.
 pub(super) struct Open {
-    /// What to ask.
+    /// The query to forward.
     query: Query,
-    /// Records that come first.
+    /// The CNAME records that precede the upstream answers.
     aliases: Vec<WireRecord>,
 }
 
-/// Answers from the zone as far as it goes.
+/// Resolves as much as possible from the zone.
 pub(super) fn begin(zone: &Zone, question: &Question) -> Begun {
     let mut asked = labels(&question.query().name);
     let mut aliases: Vec<Record> = Vec::new();
@@ -70,7 +70,7 @@ fn ask(question: &Question, aliases: Vec<Record>, own: Option<String>) -> Begun 
     }
 }
 
-/// An answer of the zone. Without records it tells by its authority how long that holds.
+/// Builds an authoritative response. A negative one includes the SOA record, which gives its TTL.
 fn reply(
     zone: &Zone,
     question: &Question,
@@ -89,17 +89,17 @@ fn reply(
     message
 }
 
-/// Addresses begin at a random one, so that clients that take the first share the work.
+/// Rotates the addresses, to balance clients that always use the first.
 fn spread(records: &mut [Record], message: &mut Message) {
     let Some(first) = records.iter().position(|record| matches!(record.data, Data::Address(_))) else { return };
     let addresses = &mut records[first..];
     if addresses.len() > 1 {
-        // The client's number is as good as random.
+        // The query ID is effectively random.
         addresses.rotate_left(usize::from(message.metadata.id) % addresses.len());
     }
 }
 
-/// Asks upstream for the rest.
+/// Completes the response from upstream.
 pub(super) async fn finish(shared: &Shared, question: &Question, open: Open) -> Message {
     let answer = shared.forwarder.ask(open.query, question.wants_dnssec(), question.is_unchecked()).await;
     let Ok(answer) = answer else { return question.reply(ResponseCode::ServFail) };

@@ -1,4 +1,4 @@
-//! Questions over TCP: one after the other on each connection. Main function: [`serve`]. Spec: RFC 7766.
+//! Serves DNS over TCP (RFC 7766). The queries on a connection are handled sequentially.
 
 use std::io;
 use std::sync::Arc;
@@ -15,19 +15,19 @@ use super::Shared;
 use super::message::{Question, Refused, TCP_MAX};
 use super::resolve::{self, Begun};
 
-/// Connections at one address; more wait in the kernel's backlog.
+/// Maximum connections per address. Others wait in the listen backlog.
 const CONNECTIONS: usize = 256;
 
-/// A connection that says nothing for so long ends, as does one that does not take its answer.
+/// A connection is closed if reading a query or writing a response takes longer than this.
 const IDLE: Duration = Duration::from_secs(10);
 
-/// Largest question, in bytes.
+/// Maximum query size in bytes.
 const QUESTION_MAX: usize = 4096;
 
-/// Pause after the system could not accept (out of descriptors, say).
+/// Delay after `accept` fails, for example when out of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Answers at a listener until dropped.
+/// Serves a listener until the future is dropped.
 pub(super) async fn serve(shared: Arc<Shared>, listener: TcpListener) {
     let places = Arc::new(Semaphore::new(CONNECTIONS));
     let mut connections = tokio::task::JoinSet::new();
@@ -40,13 +40,13 @@ pub(super) async fn serve(shared: Arc<Shared>, listener: TcpListener) {
                 let shared = shared.clone();
                 connections.spawn(async move {
                     if let Err(error) = converse(&shared, stream).await {
-                        debug!(%error, "connection ended");
+                        debug!(%error, "DNS connection failed");
                     }
                     drop(place);
                 });
             }
             Err(error) => {
-                debug!(%error, "client not accepted");
+                debug!(%error, "cannot accept a DNS connection");
                 tokio::time::sleep(PAUSE).await;
             }
         }
@@ -63,7 +63,7 @@ async fn converse(shared: &Shared, mut stream: TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// The next question's bytes; `None` where there are no more.
+/// Reads the next query, or returns `None` at the end of the stream.
 async fn read(stream: &mut TcpStream) -> io::Result<Option<Vec<u8>>> {
     let length: usize = match stream.read_u16().await {
         Ok(length) => length.into(),
@@ -71,7 +71,7 @@ async fn read(stream: &mut TcpStream) -> io::Result<Option<Vec<u8>>> {
         Err(error) => return Err(error),
     };
     if length > QUESTION_MAX {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "a question of more than 4096 bytes"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the query exceeds 4096 bytes"));
     }
     let mut packet = vec![0; length];
     stream.read_exact(&mut packet).await?;

@@ -1,4 +1,4 @@
-//! Real questions to a real server, with another that stands for the internet.
+//! Tests a real server, with a second one as its upstream.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::message::name;
 use super::{Server, ServerConfig, Upstream};
 use crate::zone::{Change, Object};
 
-/// Longest wait for an answer: beyond every time-out of the server.
+/// Longer than any of the server's timeouts.
 const PATIENCE: Duration = Duration::from_secs(15);
 
 async fn server(domain: &str, upstream: &[SocketAddr]) -> Server {
@@ -30,7 +30,7 @@ fn service(server: &Server, name: &str, spec: &Value) {
     apply(server, Object::Service, name, &json!({ "spec": spec }));
 }
 
-/// The cluster's server, and the one behind it.
+/// Starts the cluster's server and its upstream.
 async fn servers() -> (Server, Server) {
     let internet = server("example.com", &[]).await;
     service(&internet, "www", &json!({ "type": "ClusterIP", "clusterIPs": ["192.0.2.80"] }));
@@ -119,20 +119,20 @@ async fn answers_for_the_cluster_and_forwards_the_rest() {
 }
 
 #[tokio::test]
-async fn a_server_follows_another_at_its_address_and_no_question_is_lost() {
+async fn takeover_at_same_address_loses_no_query() {
     let old = server("cluster.local", &[]).await;
     let config = ServerConfig {
         listen: old.addresses().to_vec(),
         domain: "cluster.local".into(),
         upstream: Upstream { servers: Vec::new() },
     };
-    let new = Server::start(config).await.expect("a place beside the old one");
+    let new = Server::start(config).await.expect("the address can be shared");
     for server in [&old, &new] {
         service(server, "web", &json!({ "type": "ClusterIP", "clusterIPs": ["10.43.0.7"] }));
     }
     let expect = ["web.shop.svc.cluster.local. 10.43.0.7"];
     let asks = || check(&new, "web.shop.svc.cluster.local", RecordType::A, ResponseCode::NoError, &expect);
-    // Each question comes from a port of its own: the kernel gives it to the one or the other.
+    // Each query has its own source port, so the kernel spreads them over both servers.
     for _ in 0..20 {
         asks().await;
     }
@@ -140,11 +140,11 @@ async fn a_server_follows_another_at_its_address_and_no_question_is_lost() {
     for _ in 0..20 {
         asks().await;
     }
-    assert!(new.metrics().local.get() >= 20, "the new one answers all once it is alone");
+    assert!(new.metrics().local.get() >= 20, "the new server answers all queries once it is alone");
 }
 
 #[tokio::test]
-async fn a_negative_answer_tells_how_long_it_holds() {
+async fn negative_answer_includes_soa() {
     let (cluster, _internet) = servers().await;
     for (host, kind) in
         [("nope.shop.svc.cluster.local", RecordType::A), ("web.shop.svc.cluster.local", RecordType::AAAA)]
@@ -160,7 +160,7 @@ async fn a_negative_answer_tells_how_long_it_holds() {
 }
 
 #[tokio::test]
-async fn what_does_not_fit_is_asked_for_over_tcp() {
+async fn large_response_is_truncated_and_served_over_tcp() {
     let (cluster, _internet) = servers().await;
     let mut message = question("many.shop.svc.cluster.local", RecordType::A);
     let cut = ask(&cluster, &message).await;
@@ -168,7 +168,7 @@ async fn what_does_not_fit_is_asked_for_over_tcp() {
     let mut edns = Edns::new();
     edns.set_max_payload(4096);
     message.set_edns(edns);
-    assert!(ask(&cluster, &message).await.metadata.truncation, "no answer is ever in fragments");
+    assert!(ask(&cluster, &message).await.metadata.truncation, "responses are never fragmented");
     let packet = message.to_vec().expect("encodes");
     let mut stream = TcpStream::connect(cluster.addresses()[0]).await.expect("connected");
     for _ in 0..2 {
@@ -181,7 +181,7 @@ async fn what_does_not_fit_is_asked_for_over_tcp() {
 }
 
 #[tokio::test]
-async fn odd_packets_are_refused_or_dropped() {
+async fn rejects_or_drops_invalid_packets() {
     let (cluster, _internet) = servers().await;
     let mut class = question("web.shop.svc.cluster.local", RecordType::A);
     class.queries[0].set_query_class(DNSClass::CH);
@@ -197,7 +197,7 @@ async fn odd_packets_are_refused_or_dropped() {
         (any, ResponseCode::NotImp),
     ];
     for (message, code) in cases {
-        // One number has two names.
+        // Compare numerically, because two response codes share a number.
         assert_eq!(u16::from(ask(&cluster, &message).await.metadata.response_code), u16::from(code));
     }
     let broken = over_udp(cluster.addresses()[0], &[7, 7, 1, 0, 0, 9, 0, 0, 0, 0, 0, 0, 1]).await;
@@ -216,7 +216,7 @@ async fn odd_packets_are_refused_or_dropped() {
 }
 
 #[tokio::test]
-async fn answers_of_others_are_kept_and_equal_questions_are_one() {
+async fn caches_responses_and_merges_identical_queries() {
     let (cluster, internet) = servers().await;
     let asked = question("www.shop.svc.example.com", RecordType::A);
     for _ in 0..3 {
@@ -229,7 +229,7 @@ async fn answers_of_others_are_kept_and_equal_questions_are_one() {
 }
 
 #[tokio::test]
-async fn a_server_that_ended_frees_its_address() {
+async fn stopped_server_frees_its_address() {
     let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a socket");
     let first = server("cluster.local", &[silent.local_addr().expect("bound")]).await;
     let client = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a socket");
@@ -243,7 +243,7 @@ async fn a_server_that_ended_frees_its_address() {
 }
 
 #[tokio::test]
-async fn a_server_behind_which_it_stands_itself_ends_the_ring() {
+async fn forwarding_loop_ends_with_servfail() {
     let first = server("one.example", &[]).await;
     let second = server("two.example", first.addresses()).await;
     first.set_upstream(&Upstream { servers: second.addresses().to_vec() });
@@ -252,22 +252,22 @@ async fn a_server_behind_which_it_stands_itself_ends_the_ring() {
     assert!(first.metrics().requests.get() < 20, "{}", first.metrics().requests.get());
     first.set_upstream(&Upstream { servers: first.addresses().to_vec() });
     let answer = ask(&first, &question("another.else", RecordType::A)).await;
-    assert_eq!(answer.metadata.response_code, ResponseCode::ServFail, "it never asks itself");
+    assert_eq!(answer.metadata.response_code, ResponseCode::ServFail, "the server never queries itself");
 }
 
 #[tokio::test]
-async fn a_server_that_is_silent_costs_one_short_wait() {
+async fn unresponsive_upstream_costs_one_short_delay() {
     let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a socket");
     let (_, internet) = servers().await;
     service(&internet, "api", &json!({ "type": "ClusterIP", "clusterIPs": ["192.0.2.81"] }));
-    let own = server("cluster.local", &[silent.local_addr().expect("its own"), internet.addresses()[0]]).await;
+    let own = server("cluster.local", &[silent.local_addr().expect("a local address"), internet.addresses()[0]]).await;
     let started = std::time::Instant::now();
     let expect = "www.shop.svc.example.com. 192.0.2.80";
     check(&own, "www.shop.svc.example.com.", RecordType::A, ResponseCode::NoError, &[expect]).await;
-    assert!(started.elapsed() < Duration::from_secs(2), "less than the patience with one server");
+    assert!(started.elapsed() < Duration::from_secs(2), "shorter than the per-server timeout");
     let mut packet = [0; 512];
-    assert!(silent.try_recv(&mut packet).is_ok(), "it was asked first");
+    assert!(silent.try_recv(&mut packet).is_ok(), "it was queried first");
     let expect = "api.shop.svc.example.com. 192.0.2.81";
     check(&own, "api.shop.svc.example.com.", RecordType::A, ResponseCode::NoError, &[expect]).await;
-    assert!(silent.try_recv(&mut packet).is_err(), "and is asked last now");
+    assert!(silent.try_recv(&mut packet).is_err(), "it is now queried last");
 }

@@ -1,4 +1,4 @@
-//! Questions over UDP. Main function: [`serve`].
+//! Serves DNS over UDP.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,20 +12,20 @@ use super::Shared;
 use super::message::{Question, Refused};
 use super::resolve::{self, Begun};
 
-/// Largest packet that is read whole: more than any question has.
+/// Receive buffer size, larger than any query.
 const PACKET_MAX: usize = 4096;
 
-/// Pause after an error of the socket, so that a lasting one costs little.
+/// Delay after a socket error, so that a persistent one does not spin.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Answers at a socket until dropped.
+/// Serves a socket until the future is dropped.
 pub(super) async fn serve(shared: Arc<Shared>, socket: Arc<UdpSocket>) {
     let mut buffer = vec![0; PACKET_MAX];
     loop {
         match socket.recv_from(&mut buffer).await {
             Ok((length, client)) => take(&shared, &socket, &buffer[..length], client),
             Err(error) => {
-                debug!(%error, "nothing read");
+                debug!(%error, "cannot receive a DNS packet");
                 tokio::time::sleep(PAUSE).await;
             }
         }
@@ -54,7 +54,7 @@ fn take(shared: &Arc<Shared>, socket: &Arc<UdpSocket>, packet: &[u8], client: So
                 let full = question.reply(ResponseCode::ServFail);
                 return send(shared, socket, &question.encode(full, limit), client);
             };
-            // Weakly: a server that ended frees its address at once.
+            // Hold the socket weakly, so that a stopped server releases its address immediately.
             let (shared, socket) = (shared.clone(), Arc::downgrade(socket));
             tokio::spawn(async move {
                 let message = resolve::finish(&shared, &question, open).await;
@@ -67,7 +67,7 @@ fn take(shared: &Arc<Shared>, socket: &Arc<UdpSocket>, packet: &[u8], client: So
     }
 }
 
-/// An answer that the kernel has no room for is lost, as the network could have lost it.
+/// Drops the response if the send buffer is full, like any lost packet.
 fn send(shared: &Shared, socket: &UdpSocket, bytes: &[u8], client: SocketAddr) {
     if socket.try_send_to(bytes, client).is_err() {
         shared.metrics.dropped.inc();

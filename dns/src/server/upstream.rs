@@ -1,22 +1,22 @@
-//! Who answers what the zone does not. Main type: [`Upstream`]. Spec: resolv.conf(5).
+//! The upstream servers for names outside the cluster zone. See resolv.conf(5).
 
 use std::net::{IpAddr, SocketAddr};
 
-/// Servers that are taken from a file; resolvers of the C library look at as many.
+/// Maximum servers read from a file, the same as in libc resolvers.
 const SERVERS_MAX: usize = 3;
 
-/// Port of DNS.
+/// The standard DNS port.
 const PORT: u16 = 53;
 
-/// Servers to forward to, in order of preference. None: nothing else is answered.
+/// Servers to forward to, in order of preference. If it is empty, only the cluster zone is served.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Upstream {
-    /// Their addresses.
+    /// The servers' addresses.
     pub servers: Vec<SocketAddr>,
 }
 
 impl Upstream {
-    /// The `nameserver` lines of a `resolv.conf`, as far as they are addresses of somebody else.
+    /// Parses the `nameserver` lines of a `resolv.conf`, skipping the addresses in `own`.
     #[must_use]
     pub fn from_resolv_conf(text: &str, own: &[IpAddr]) -> Self {
         let address = |line: &str| {
@@ -28,7 +28,7 @@ impl Upstream {
         Self { servers: servers.take(SERVERS_MAX).map(|ip| SocketAddr::new(ip, PORT)).collect() }
     }
 
-    /// Without a server's own addresses: it must never ask itself.
+    /// Removes the server's own addresses, so that it never queries itself.
     pub(super) fn without(&self, own: &[SocketAddr]) -> Self {
         Self { servers: self.servers.iter().filter(|server| !own.contains(server)).copied().collect() }
     }
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_the_servers_of_others() {
+    fn parses_nameservers_except_own() {
         let text = "# nameserver 1.1.1.1\nsearch x\nnameserver 10.43.0.10\nnameserver 192.0.2.1\nnameserver fe80::1%eth0\n\
                     nameserver\t2001:db8::1\nnameserver 192.0.2.2\nnameserver 192.0.2.3\n";
         let own = ["10.43.0.10".parse().expect("an address")];

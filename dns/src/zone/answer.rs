@@ -1,40 +1,40 @@
-//! Answers to questions. Main function: [`Zone::answer`]; main type: [`Answer`].
+//! Looks up names in the zone.
 //!
-//! A name that exists but has no record of the wanted kind (no data) is told apart from one that does not exist: a
-//! resolver gives up its search for the latter only. A name exists too if there is one below it.
+//! A name without records of the requested type (NODATA) is distinguished from a name that does not exist (NXDOMAIN),
+//! because resolvers treat them differently. A name also exists if it has descendants.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::read::{Endpoint, Port, Service};
 use super::{Entry, Zone, undashed};
 
-/// Version of the specification that the names follow.
+/// The version of the Kubernetes DNS specification.
 const SCHEMA: &str = "1.1.0";
 
-/// What is asked for.
+/// A record type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// IPv4 addresses.
     A,
     /// IPv6 addresses.
     Aaaa,
-    /// Ports and who serves them.
+    /// Service ports and their hosts.
     Srv,
-    /// The name it stands for.
+    /// An alias.
     Cname,
     /// The name of an address.
     Ptr,
     /// Text.
     Txt,
-    /// The zone's authority.
+    /// The start of authority.
     Soa,
-    /// The zone's servers.
+    /// The zone's name servers.
     Ns,
-    /// Anything else, of which there is nothing.
+    /// Any other type. The zone has no such records.
     Other,
 }
 
-/// What a record holds. Names are whole, in lower case, without a dot at the end.
+/// A record's data. Names are fully qualified, in lower case, without a trailing dot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Data {
     /// An address.
@@ -45,51 +45,51 @@ pub enum Data {
         port: u16,
         /// Host.
         target: String,
-        /// Its share among all, out of 100.
+        /// The weight, out of 100.
         weight: u16,
     },
-    /// Another name.
+    /// An alias target.
     Cname(String),
     /// The name of an address.
     Ptr(String),
     /// Text.
     Txt(String),
-    /// The zone's authority, with its serial number.
+    /// The start of authority, with the serial number.
     Soa(u32),
-    /// A server.
+    /// A name server.
     Ns(String),
 }
 
 /// A record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// The name it is of; `None`: the one that was asked for, spelt as it was.
+    /// The owner name. `None` means the queried name, with its original case.
     pub name: Option<String>,
-    /// What it holds.
+    /// The record's data.
     pub data: Data,
 }
 
-/// The answer to a question.
+/// The result of a lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// These, and what helps further.
+    /// Matching records.
     Found {
-        /// Of the name asked for.
+        /// Records for the queried name.
         records: Vec<Record>,
-        /// Of others.
+        /// Records for the additional section.
         additional: Vec<Record>,
     },
-    /// The name stands for another one, which may be anywhere.
+    /// The name is an alias for another name, which may be outside the zone.
     Alias(String),
-    /// The name exists; nothing of this kind is there.
+    /// The name exists but has no records of this type.
     NoData,
-    /// There is no such name.
+    /// The name does not exist.
     NoName,
-    /// Not ours to answer.
+    /// The name is outside the zone.
     Foreign,
 }
 
-/// Finds hosts below a Service's name.
+/// The part of a name below a Service's name.
 enum Part<'a> {
     Service,
     Host(&'a str),
@@ -105,7 +105,7 @@ impl Answer {
 }
 
 impl Zone {
-    /// Answers a question for a name, given as labels from the left, in lower case.
+    /// Looks up a name, given as lower-case labels from left to right.
     #[must_use]
     pub fn answer(&self, labels: &[&str], kind: Kind) -> Answer {
         if let [.., last, "arpa"] = labels
@@ -120,7 +120,7 @@ impl Zone {
         self.within(&labels[..split], kind)
     }
 
-    /// A question within the domain.
+    /// Looks up a name relative to the cluster domain.
     fn within(&self, labels: &[&str], kind: Kind) -> Answer {
         match labels {
             [] => self.apex(kind),
@@ -142,7 +142,7 @@ impl Zone {
         }
     }
 
-    /// The record that tells how long negative answers hold.
+    /// Returns the SOA record, which gives the TTL of negative answers.
     #[must_use]
     pub fn authority(&self) -> Record {
         Record { name: Some(self.domain()), data: Data::Soa(self.serial) }
@@ -156,7 +156,7 @@ impl Zone {
         }
     }
 
-    /// The names of an address; addresses that have none are somebody else's.
+    /// Performs a reverse lookup. Unknown addresses are outside the zone.
     fn pointer(&self, labels: &[&str], kind: Kind) -> Answer {
         let names = reversed(labels).and_then(|ip| self.reverse.get(&ip));
         let Some(names) = names else { return Answer::Foreign };
@@ -194,7 +194,7 @@ impl Entry {
         self.slices.values().flat_map(|slice| &slice.endpoints)
     }
 
-    /// Endpoints of this name below the Service's.
+    /// Returns the endpoints with this host name.
     fn hosts<'a>(&'a self, host: &'a str) -> impl Iterator<Item = &'a Endpoint> {
         let named = move |endpoint: &&Endpoint| match &endpoint.hostname {
             Some(name) => name == host,
@@ -204,7 +204,7 @@ impl Entry {
     }
 }
 
-/// Records of a name that has this kind only.
+/// Answers for a name that has only one record type.
 fn only(fits: bool, data: impl IntoIterator<Item = Data>) -> Answer {
     if fits { Answer::of(data) } else { Answer::NoData }
 }
@@ -214,10 +214,10 @@ fn addresses(all: impl IntoIterator<Item = IpAddr>, kind: Kind) -> Answer {
     Answer::of(all.into_iter().filter(fits).map(Data::Address))
 }
 
-/// Addresses of endpoints. A name without a ready endpoint does not exist.
+/// Answers with endpoint addresses. A name without a ready endpoint does not exist.
 fn hosts<'a>(endpoints: impl Iterator<Item = &'a Endpoint>, kind: Kind) -> Answer {
     let mut all: Vec<IpAddr> = endpoints.flat_map(|endpoint| endpoint.addresses.iter().copied()).collect();
-    // An endpoint may be in two slices for a moment.
+    // An endpoint may briefly be in two slices.
     all.sort_unstable();
     all.dedup();
     if all.is_empty() { Answer::NoName } else { addresses(all, kind) }
@@ -261,7 +261,7 @@ fn srv(found: Vec<(u16, String, Vec<IpAddr>)>) -> Answer {
     Answer::Found { records, additional }
 }
 
-/// The address that a name below `in-addr.arpa` or `ip6.arpa` stands for.
+/// Parses the address from a name under `in-addr.arpa` or `ip6.arpa`.
 fn reversed(labels: &[&str]) -> Option<IpAddr> {
     match labels {
         [d, c, b, a, "in-addr", "arpa"] => format!("{a}.{b}.{c}.{d}").parse::<Ipv4Addr>().ok().map(IpAddr::V4),

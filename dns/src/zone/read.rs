@@ -1,4 +1,4 @@
-//! What names need of Services and EndpointSlices. Main types: [`Service`], [`Slice`].
+//! Extracts the fields that DNS needs from Services and EndpointSlices.
 
 use std::net::IpAddr;
 
@@ -15,11 +15,11 @@ use super::dashed;
 /// A Service.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Service {
-    /// Its addresses; none for a headless one.
+    /// The cluster IPs. Empty for a headless Service.
     pub(super) addresses: Vec<IpAddr>,
     pub(super) headless: bool,
     pub(super) ports: Vec<Port>,
-    /// The name it stands for, if it does.
+    /// The target of an ExternalName Service.
     pub(super) external: Option<String>,
 }
 
@@ -60,7 +60,7 @@ impl Service {
 
 impl Slice {
     pub(super) fn read(object: &Value) -> Self {
-        // An endpoint that does not say whether it is ready is.
+        // An unset `ready` condition means ready.
         let ready = |one: &&Value| one.pointer("/conditions/ready") != Some(&Value::Bool(false));
         let endpoints = items(object, "/endpoints").iter().filter(ready).map(Endpoint::read);
         Self { ports: ports(items(object, "/ports")), endpoints: endpoints.collect() }
@@ -77,18 +77,18 @@ impl Endpoint {
         }
     }
 
-    /// Its name below that of its Service, for one of its addresses.
+    /// Returns the endpoint's label under its Service's name, for one of its addresses.
     pub(super) fn hostname(&self, ip: IpAddr) -> String {
         self.hostname.clone().unwrap_or_else(|| dashed(ip))
     }
 }
 
-/// The Service that a slice belongs to.
+/// Returns the name of the Service that a slice belongs to.
 pub(super) fn service_of(slice: &Value) -> Option<&str> {
     meta::label(slice, SERVICE_NAME).filter(|name| !name.is_empty())
 }
 
-/// Only ports with names are found by name.
+/// Returns the named ports. Unnamed ports have no SRV records.
 fn ports(all: &[Value]) -> Vec<Port> {
     let port = |port: &Value| {
         let number = u16::try_from(fields::number(port, "port")).ok()?;

@@ -1,4 +1,4 @@
-//! Questions and answers.
+//! Tests zone lookups.
 
 use serde_json::{Value, json};
 
@@ -83,7 +83,7 @@ fn check(name: &str, kind: Kind, expect: &str) {
 }
 
 #[test]
-fn a_service_has_its_addresses_and_named_ports() {
+fn service_has_address_and_srv_records() {
     check("web.shop.svc.cluster.local", Kind::A, "10.43.0.7");
     check("web.shop.svc.cluster.local", Kind::Aaaa, "fd00::7");
     check("web.shop.svc.cluster.local", Kind::Txt, "NoData");
@@ -99,7 +99,7 @@ fn a_service_has_its_addresses_and_named_ports() {
 }
 
 #[test]
-fn a_headless_service_has_its_ready_endpoints() {
+fn headless_service_resolves_to_ready_endpoints() {
     check("db.shop.svc.cluster.local", Kind::A, "10.1.0.1, 10.1.0.2");
     check("db.shop.svc.cluster.local", Kind::Aaaa, "NoData");
     check("db-0.db.shop.svc.cluster.local", Kind::A, "10.1.0.1");
@@ -116,7 +116,7 @@ fn a_headless_service_has_its_ready_endpoints() {
 }
 
 #[test]
-fn other_names_of_the_cluster() {
+fn resolves_other_cluster_names() {
     check("ext.shop.svc.cluster.local", Kind::A, r#"Alias("www.example.com")"#);
     check("dns-version.cluster.local", Kind::Txt, "1.1.0");
     check("10-1-2-3.any.pod.cluster.local", Kind::A, "10.1.2.3");
@@ -138,7 +138,7 @@ fn other_names_of_the_cluster() {
 }
 
 #[test]
-fn addresses_lead_back_to_names() {
+fn reverse_lookup_returns_names() {
     check("7.0.43.10.in-addr.arpa", Kind::Ptr, "web.shop.svc.cluster.local");
     check("7.0.43.10.in-addr.arpa", Kind::A, "NoData");
     check("1.0.1.10.in-addr.arpa", Kind::Ptr, "db-0.db.shop.svc.cluster.local");
@@ -148,7 +148,7 @@ fn addresses_lead_back_to_names() {
 }
 
 #[test]
-fn changes_come_in_any_order_and_go_without_a_trace() {
+fn changes_apply_in_any_order_and_clean_up() {
     let mut zone = zone();
     slice(&mut zone, "db-2", Some(db(&json!([{ "addresses": ["10.1.0.9"] }]))));
     assert_eq!(ask(&zone, "db.shop.svc.cluster.local", Kind::A), "10.1.0.1, 10.1.0.2, 10.1.0.9");
@@ -170,7 +170,7 @@ fn changes_come_in_any_order_and_go_without_a_trace() {
 }
 
 #[test]
-fn endpoints_have_names_below_any_service() {
+fn endpoints_have_names_under_any_service() {
     let mut zone = zone();
     let endpoints = json!([{ "addresses": ["10.1.0.9"], "hostname": "first" }, { "addresses": ["10.1.0.8"] }]);
     let labels = json!({ "kubernetes.io/service-name": "web" });

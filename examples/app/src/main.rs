@@ -1,8 +1,10 @@
-//! A small HTTP server that tells its pod, node and version, and drains on SIGTERM. Main type: [`App`].
+//! A small HTTP server that reports its pod, node and version, and drains on SIGTERM.
 //!
-//! It shows what a well-behaved pod does when it is told to end: it fails its readiness probe, goes on serving until
-//! everybody has heard of that, lets requests under way finish, and exits with 0. HTTP/1.1, one answer a connection;
-//! no TLS, no bodies. Spec: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-termination>.
+//! It demonstrates graceful termination: the pod fails its readiness probe, keeps serving until its endpoints are
+//! withdrawn, lets requests in flight finish, and exits with 0. It supports HTTP/1.1 with one response per connection,
+//! without TLS or request bodies.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-termination>.
 
 use std::env;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -15,41 +17,41 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{SigSet, Signal};
 
-/// Most bytes of a request's head.
+/// Maximum size of a request's headers, in bytes.
 const HEAD_LIMIT: u64 = 16 << 10;
 
-/// How long a client may take to ask, and to read the answer.
+/// The timeout for reading a request and for writing its response.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Requests answered at once; more wait in the listener's queue of the kernel.
+/// Maximum concurrent requests. Further connections wait in the kernel's accept queue.
 const AT_ONCE: usize = 256;
 
-/// How long requests under way may take once draining is over.
+/// How long requests in flight may take after the drain period.
 const FINISH_LIMIT: Duration = Duration::from_secs(10);
 
-/// Seconds between SIGTERM and the end of serving, unless `DRAIN_SECONDS` says otherwise: endpoints are withdrawn by then.
+/// The default for `DRAIN_SECONDS`, the time between SIGTERM and shutdown. Endpoints are withdrawn by then.
 const DRAIN_SECONDS: u64 = 3;
 
-/// What every request sees.
+/// State shared by all requests.
 struct App {
-    /// The pod's name: the host name within it.
+    /// The pod's name, from its hostname.
     pod: String,
     /// The node's name, from the downward API.
     node: String,
-    /// What is deployed, to tell two rollouts apart.
+    /// The deployed version, which distinguishes rollouts.
     version: String,
     draining: AtomicBool,
     under_way: AtomicUsize,
 }
 
 fn main() -> ExitCode {
-    // Before any thread is started, so that all of them leave SIGTERM to `wait_for_end`.
+    // Block the signals before starting any thread, so that only `wait_for_shutdown` receives them.
     let ends = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT]);
     if let Err(error) = ends.thread_block() {
         return fail(&format!("cannot block signals: {error}"));
     }
     let port = variable("PORT", "8080");
-    let Ok(port) = port.parse() else { return fail(&format!("PORT {port:?} is no port: give 1 to 65535")) };
+    let Ok(port) = port.parse() else { return fail(&format!("PORT {port:?} is not a valid port: use 1 to 65535")) };
     let listener = match TcpListener::bind(SocketAddr::from((Ipv6Addr::UNSPECIFIED, port))) {
         Ok(listener) => listener,
         Err(error) => return fail(&format!("cannot listen on port {port}: {error}")),
@@ -76,7 +78,7 @@ fn fail(words: &str) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Returns once draining is over.
+/// Waits for a termination signal, then drains.
 fn wait_for_end(app: &App, ends: &SigSet) -> ExitCode {
     let signal = ends.wait();
     app.draining.store(true, Ordering::SeqCst);
@@ -99,7 +101,7 @@ fn serve(app: &Arc<App>, listener: &TcpListener) {
         app.under_way.fetch_add(1, Ordering::SeqCst);
         let serving = app.clone();
         thread::spawn(move || {
-            // A client that went away is no matter to the others.
+            // A disconnected client does not affect the others.
             let _ = serving.answer(client);
             serving.under_way.fetch_sub(1, Ordering::SeqCst);
         });
@@ -130,7 +132,7 @@ impl App {
     }
 }
 
-/// The path asked for; reads the head to its end, so that closing does not reset the connection.
+/// Returns the request path. It reads all headers, so that closing the socket does not reset the connection.
 fn path(client: &TcpStream) -> std::io::Result<String> {
     let mut lines = BufReader::new(client.take(HEAD_LIMIT)).lines();
     let first = lines.next().transpose()?.unwrap_or_default();
@@ -148,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_draining_server_is_not_ready_and_still_answers() {
+    fn draining_server_is_unready_but_still_serves() {
         let app = App {
             pod: "p".into(),
             node: "n".into(),

@@ -1,4 +1,5 @@
-//! The accepting side: finishes handshakes, judges each connection and each stream by the tables, hands them on.
+//! Accepts connections: completes handshakes, authorizes each connection and stream against the peer and caller tables,
+//! and dispatches them to handlers.
 
 use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -22,47 +23,48 @@ use crate::{
     transport::{CONNECTION_WINDOW, STREAMS, STREAMS_FIRST},
 };
 
-/// Handshakes under way at once. Each costs some ten KiB and a signature; 200 nodes that come back at once fit.
+/// Maximum concurrent handshakes. Each costs tens of KiB and a signature. Large enough for 200 nodes that reconnect at
+/// once.
 const HANDSHAKES: usize = 512;
 
-/// From so many on, a peer must first show that it receives at the address it sends from (RFC 9000 §8.1.2).
+/// Above this many concurrent handshakes, a peer must first pass address validation (RFC 9000 §8.1.2).
 const HANDSHAKES_UNVALIDATED: usize = 128;
 
-/// A handshake takes a round trip or two.
+/// A handshake takes one or two round trips.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Connections of strangers at once: 200 machines may join at the same time.
+/// Maximum concurrent join connections. Allows 200 machines to join at the same time.
 const STRANGERS: usize = 256;
 
-/// A stranger has asked and been answered within so long, or is shown the door.
+/// A join connection is closed if its exchange takes longer than this.
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Connections of one member at once: one per protocol, and those that it lost without our knowing yet.
+/// Maximum connections per member: one per protocol, plus dead ones that have not been detected yet.
 const CONNECTIONS_PER_MEMBER: usize = 32;
 
-/// The method follows the stream's opening at once.
+/// The client sends the method immediately after it opens a stream.
 const METHOD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Exchanges of a broken connection notice it by themselves; after so long they are dropped.
+/// Time that exchanges get to notice a broken connection before they are dropped.
 const EXCHANGE_GRACE: Duration = Duration::from_secs(5);
 
-/// Why a connection or stream ends, as its peer is told. The numbers are on the wire.
+/// QUIC error codes for closed connections and streams. The values are part of the wire protocol.
 pub(crate) mod code {
     use quinn::VarInt;
 
-    /// The caller table does not allow it.
+    /// Denied by the caller table.
     pub(super) const REFUSED: VarInt = VarInt::from_u32(1);
-    /// Nobody serves it here, at least not yet.
+    /// No handler is registered yet.
     pub(super) const NOT_SERVED: VarInt = VarInt::from_u32(2);
-    /// It took too long.
+    /// Timed out.
     pub(super) const TIMEOUT: VarInt = VarInt::from_u32(3);
-    /// Too many at once.
+    /// A concurrency limit was reached.
     pub(super) const BUSY: VarInt = VarInt::from_u32(4);
-    /// The caller was removed from the cluster, for ever.
+    /// The caller was permanently removed from the cluster.
     pub(crate) const REMOVED: VarInt = VarInt::from_u32(5);
 }
 
-/// See the module.
+/// Accepts incoming connections and dispatches their streams.
 pub(crate) struct Acceptor {
     table: Arc<PeerTable>,
     hints: Arc<Hints>,
@@ -73,7 +75,7 @@ pub(crate) struct Acceptor {
     strangers: Arc<Semaphore>,
     members: Arc<PerKey>,
     pulses: Arc<Openers>,
-    /// The newest caller that is no member here although the cluster's own authority has certified it as one.
+    /// The latest caller that has a node certificate from the cluster's CA but is not in the local peer table.
     pub(crate) certified_strangers: watch::Sender<Option<KeyFingerprint>>,
 }
 
@@ -105,7 +107,7 @@ impl Acceptor {
         self.admission.store(Some(Arc::new(admit::Gate::new(admission, self.table.clone()))));
     }
 
-    /// Hands a sign of life to who serves the protocol beside whose connection it came, if the caller may open that.
+    /// Dispatches a heartbeat to the handler of its connection's protocol, if the caller may use that protocol.
     pub(crate) fn pulse(&self, datagram: &[u8]) {
         let Some(heard) = self.pulses.open(datagram) else { return };
         let caller = self.table.load().caller(&heard.from);
@@ -118,7 +120,7 @@ impl Acceptor {
         }
     }
 
-    /// Accepts until the endpoint closes. Dropping it ends all exchanges.
+    /// Accepts connections until the endpoint closes. Dropping the future cancels all exchanges.
     pub(crate) async fn run(self: Arc<Self>, endpoint: quinn::Endpoint) {
         let mut connections = JoinSet::new();
         loop {
@@ -150,12 +152,12 @@ impl Acceptor {
         let address = incoming.remote_address();
         let connecting = match incoming.accept() {
             Ok(connecting) => connecting,
-            Err(reason) => return debug!(%address, %reason, "handshake not begun"),
+            Err(reason) => return debug!(%address, %reason, "cannot start handshake"),
         };
         let connection = match timeout(HANDSHAKE_TIMEOUT, connecting).await {
             Ok(Ok(connection)) => connection,
             Ok(Err(reason)) => return debug!(%address, %reason, "handshake failed"),
-            Err(_) => return debug!(%address, "handshake took too long"),
+            Err(_) => return debug!(%address, "handshake timed out"),
         };
         drop(permit);
         let protocol = tls::agreed_protocol(connection.handshake_data());
@@ -169,7 +171,7 @@ impl Acceptor {
         }
     }
 
-    /// One question, one answer. Strangers and members alike.
+    /// Serves one join request, from a member or a non-member.
     async fn stranger(self: Arc<Self>, connection: Connection, key: KeyFingerprint) {
         let Ok(_permit) = self.strangers.clone().try_acquire_owned() else {
             return connection.close(code::BUSY, b"too many join at once");
@@ -205,7 +207,7 @@ impl Acceptor {
                 return connection.close(code::REMOVED, b"removed from the cluster");
             }
             if !opens(protocol, caller) {
-                debug!(address = %connection.remote_address(), ?protocol, ?caller, %key, "caller refused");
+                debug!(address = %connection.remote_address(), ?protocol, ?caller, %key, "caller rejected");
                 if caller == Caller::Anonymous && self.credentials.certify(connection.peer_identity()) {
                     self.certified_strangers.send_replace(Some(key));
                 }
@@ -217,7 +219,7 @@ impl Acceptor {
                 }
                 connection.set_receive_window(VarInt::from_u32(CONNECTION_WINDOW));
             }
-            // Twice what is in use, before it is all in use.
+            // Raise the stream limit to twice the current use before it is exhausted.
             let in_use = u32::try_from(exchanges.len()).unwrap_or(STREAMS);
             let wanted = in_use.saturating_mul(2).next_power_of_two().clamp(STREAMS_FIRST, STREAMS);
             if granted < wanted {
@@ -233,7 +235,7 @@ impl Acceptor {
                         exchanges.spawn(self.clone().exchange(protocol, key, address, writer, reader));
                     }
                     Err(reason) => {
-                        debug!(?caller, ?protocol, %reason, "connection ended");
+                        debug!(?caller, ?protocol, %reason, "connection closed");
                         break;
                     }
                 },
@@ -263,7 +265,7 @@ impl Acceptor {
         let Some(method) = read_method(&mut reader).await else { return refuse(writer, reader, code::TIMEOUT) };
         let caller = self.table.load().caller(&key);
         if !allowed(protocol, method, caller) {
-            warn!(%address, ?protocol, method = method.0, ?caller, "call refused");
+            warn!(%address, ?protocol, method = method.0, ?caller, "call rejected");
             return refuse(writer, reader, code::REFUSED);
         }
         match self.handlers.load().get(&protocol).cloned() {
@@ -285,6 +287,6 @@ fn report_panic(ended: Result<(), tokio::task::JoinError>) {
     if let Err(reason) = ended
         && reason.is_panic()
     {
-        error!(%reason, "an exchange panicked");
+        error!(%reason, "request handler panicked");
     }
 }

@@ -1,4 +1,4 @@
-//! The cluster's side of joining: bounds, proof of possession, and the question handed to [`Admission`].
+//! The server side of joining: enforces limits, checks proof of possession and passes the request to [`Admission`].
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -12,32 +12,34 @@ use crate::{
     wire::{self, JoinAnswer, JoinRefusal, JoinRequest, WIRE},
 };
 
-/// Joins decided at once: each is a few writes to the store. The others wait their turn.
+/// Maximum concurrent join decisions. Each makes a few writes to the store. Other requests queue.
 const JOINS: usize = 32;
 
-/// A joiner waits so long for its turn before it is sent away to come again.
+/// How long a request may queue before the joining node is told to retry.
 const TURN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A decision takes a few writes; without a quorum it takes for ever.
+/// A decision takes a few writes, which never complete without a quorum.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// When a joiner that was sent away may come again; it adds jitter.
+/// Retry delay sent to the joining node, which adds jitter.
 const RETRY_AFTER_MS: u32 = 500;
 
-/// Longest Node name: a DNS subdomain (RFC 1123), as Kubernetes has it.
+/// Maximum length of a Node name, which is a DNS subdomain (RFC 1123) as in Kubernetes.
 const NAME_LIMIT: usize = 253;
 
-/// Addresses of one node: some per family and network.
+/// Maximum addresses per node. Allows several per IP family and network.
 const ADDRESSES_LIMIT: usize = 16;
 
-/// Labels of one node.
+/// Maximum labels per node.
 const LABELS_LIMIT: usize = 64;
 
-/// Decides who becomes a member, and makes it so in the replicated membership.
+/// Decides which nodes may join and adds them to the replicated membership.
 pub trait Admission: Send + Sync + 'static {
-    /// Decides on a request. `key` is proven, by the handshake and by the CSR; `from` is where it came from.
-    /// A key that is a member's already is answered as before, whatever its token says: the first answer may have
-    /// been lost on its way, and a token for one use was used by it.
+    /// Accepts or rejects a join request. The handshake and the CSR have proven possession of `key`. `from` is the
+    /// source address.
+    ///
+    /// If the key already belongs to a member, the earlier response is repeated regardless of the token. The first
+    /// response may have been lost after it consumed a single-use token.
     fn admit(
         &self,
         request: JoinRequest,
@@ -46,7 +48,7 @@ pub trait Admission: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<JoinAnswer, JoinRefusal>>;
 }
 
-/// Lets a bounded number of joiners through to [`Admission`].
+/// Limits the number of concurrent calls to [`Admission`].
 pub(crate) struct Gate {
     admission: Arc<dyn Admission>,
     table: Arc<PeerTable>,
@@ -58,27 +60,27 @@ impl Gate {
         Self { admission, table, turns: Semaphore::new(JOINS) }
     }
 
-    /// Reads one request and answers it.
+    /// Reads one request and sends the response.
     pub(crate) async fn answer(&self, mut channel: Channel, key: KeyFingerprint, from: SocketAddr) {
         let frame = match channel.receive_within(wire::REQUEST_LIMIT).await {
             Ok(Some(frame)) => frame,
             Ok(None) => return,
-            Err(error) => return warn!(%from, %error, "join request not read"),
+            Err(error) => return warn!(%from, %error, "cannot read join request"),
         };
         let reply = self.decide(&frame, key, from).await;
         match &reply {
             Ok(answer) => info!(%from, %key, already = answer.already, "node joined"),
-            Err(refusal) => info!(%from, %key, %refusal, "node not joined"),
+            Err(refusal) => info!(%from, %key, %refusal, "join request rejected"),
         }
         if let Err(error) = channel.send(&wire::encode_reply(reply)).await {
-            warn!(%from, %error, "join reply not sent");
+            warn!(%from, %error, "cannot send join response");
         }
         let _ = channel.finish().await;
     }
 
     async fn decide(&self, frame: &[u8], key: KeyFingerprint, from: SocketAddr) -> Result<JoinAnswer, JoinRefusal> {
         let request = wire::decode_request(frame).map_err(|_| {
-            JoinRefusal::Invalid("the join request is malformed: is the joining mesh of another release?".into())
+            JoinRefusal::Invalid("the join request is malformed; check whether the joining node runs another version of mesh".into())
         })?;
         check(&request, key)?;
         if self.table.load().is_removed(request.node, &key) {
@@ -90,32 +92,32 @@ impl Gate {
     }
 }
 
-/// What holds whatever the cluster's state.
+/// Runs the checks that do not depend on cluster state.
 pub(crate) fn check(request: &JoinRequest, key: KeyFingerprint) -> Result<(), JoinRefusal> {
     let invalid = |text: String| Err(JoinRefusal::Invalid(text));
     if WIRE.agree(request.wire).is_none() {
         return Err(JoinRefusal::Version { ours: WIRE, theirs: request.wire });
     }
     if csr_fingerprint(&request.csr) != Some(key) {
-        return invalid("the certificate request is not for the key shown in the handshake".into());
+        return invalid("the certificate request does not match the key used in the handshake".into());
     }
     if !is_node_name(&request.name) {
         let shown: String = request.name.chars().take(NAME_LIMIT).collect();
         return invalid(format!(
-            "the name {shown:?} cannot name a node: use lower case letters, digits, '-' and '.', at most {NAME_LIMIT}, \
-             and set it with --name"
+            "invalid node name {shown:?}: use at most {NAME_LIMIT} lower case letters, digits, '-' and '.', \
+             and set the name with --name"
         ));
     }
     if request.addresses.is_empty() || request.addresses.len() > ADDRESSES_LIMIT {
-        return invalid(format!("{} addresses instead of 1 to {ADDRESSES_LIMIT}", request.addresses.len()));
+        return invalid(format!("got {} addresses, expected 1 to {ADDRESSES_LIMIT}", request.addresses.len()));
     }
     if request.labels.len() > LABELS_LIMIT {
-        return invalid(format!("{} labels, of which at most {LABELS_LIMIT} are taken", request.labels.len()));
+        return invalid(format!("got {} labels, the limit is {LABELS_LIMIT}", request.labels.len()));
     }
     Ok(())
 }
 
-/// A DNS subdomain (RFC 1123): labels of letters, digits and inner hyphens.
+/// Returns whether `name` is a DNS subdomain (RFC 1123): labels of letters, digits and inner hyphens.
 fn is_node_name(name: &str) -> bool {
     let inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     let part =

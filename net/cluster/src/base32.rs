@@ -1,5 +1,5 @@
-//! Base32 in lower case without padding (RFC 4648 §6): what a token spells its bytes in.
-//! Strict: each byte string has exactly one spelling.
+//! Lower-case base32 without padding (RFC 4648 §6), used in join tokens. Decoding is strict: each byte string has
+//! exactly one encoding.
 
 use std::sync::LazyLock;
 
@@ -11,12 +11,12 @@ static BASE32: LazyLock<Encoding> = LazyLock::new(|| {
     specification.encoding().expect("the alphabet has 32 distinct symbols")
 });
 
-/// Spells bytes, 8 letters for 5 bytes.
+/// Encodes bytes, with 8 characters per 5 bytes.
 pub(crate) fn encode(bytes: &[u8]) -> String {
     BASE32.encode(bytes)
 }
 
-/// Reads exactly `N` bytes; `None` for a wrong length, a foreign letter or a second spelling.
+/// Decodes exactly `N` bytes. Returns `None` for a wrong length, an invalid character or a non-canonical encoding.
 pub(crate) fn decode<const N: usize>(text: &str) -> Option<[u8; N]> {
     if text.len() != (N * 8).div_ceil(5) {
         return None;
@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spells_the_vectors_of_rfc_4648() {
+    fn encodes_rfc_4648_vectors() {
         for (bytes, text) in [("f", "my"), ("fo", "mzxq"), ("foo", "mzxw6"), ("foob", "mzxw6yq"), ("fooba", "mzxw6ytb")]
         {
             assert_eq!(encode(bytes.as_bytes()), text);
@@ -39,7 +39,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_second_spellings_and_foreign_letters() {
+    fn rejects_non_canonical_and_invalid_input() {
         for text in ["mz", "MY", "m1", "m", "myy", "m=", ""] {
             assert_eq!(decode::<1>(text), None, "{text}");
         }
@@ -47,7 +47,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn reads_what_it_wrote(bytes: [u8; 16]) {
+        fn round_trips(bytes: [u8; 16]) {
             proptest::prop_assert_eq!(decode::<16>(&encode(&bytes)), Some(bytes));
         }
     }

@@ -1,8 +1,10 @@
-//! Certificate authorities: one key each for nodes, for the API and for front proxies. **Fixed early.**
+//! Certificate authorities: one each for nodes, the API and front proxies. **Stable format.**
 //!
-//! What a certificate says is decided here, by [`Profile`], never by a request: of a CSR only the proven public key
-//! is used. Time is an argument. Spec: RFC 5280; Kubernetes PKI and node users,
-//! <https://kubernetes.io/docs/setup/best-practices/certificates/>; SPIFFE ids. Between members, dates are not looked at.
+//! A [`Profile`] determines the contents of a certificate. Only the verified public key is taken from a CSR. The caller
+//! passes in the current time. Validity periods are not checked between members.
+//!
+//! See RFC 5280, SPIFFE IDs, and <https://kubernetes.io/docs/setup/best-practices/certificates/> for the Kubernetes PKI
+//! and node users.
 
 use std::{
     fmt,
@@ -27,33 +29,33 @@ pub use profile::{Profile, San};
 mod profile;
 mod subject;
 
-/// How far a certificate reaches into the past, so that clocks that are behind accept it at once.
+/// How far certificates are backdated, so that machines with slow clocks accept them immediately.
 pub const BACKDATE: Duration = Duration::from_secs(3600);
 
-/// An authority lives 10 years: replacing one is a planned act, not an accident of a date.
+/// A CA is valid for 10 years, so that rotation is planned and not forced by expiry.
 pub const CA_VALIDITY: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// Groups of one certificate: it is sent with every connection.
+/// Maximum groups in a certificate, which is sent with every connection.
 const GROUPS_LIMIT: usize = 64;
 
-/// Largest CSR looked at, in bytes; a P-256 one has about 300, RSA-4096 about 1,700.
+/// Maximum CSR size in bytes. A P-256 CSR has about 300, an RSA-4096 CSR about 1,700.
 const CSR_LIMIT: usize = 16 << 10;
 
-/// Largest stored authority, in bytes: certificate and key with room to spare.
+/// Maximum size of a stored CA (certificate and key) in bytes.
 const STORED_LIMIT: usize = 64 << 10;
 
-/// The authorities of a cluster. They never sign for each other.
+/// The CAs of a cluster. None signs another's certificates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CaKind {
-    /// Certificates by which nodes know each other; pinned by join tokens.
+    /// Signs the certificates that nodes present to each other. Join tokens pin it.
     Node,
-    /// The API servers' certificates and those of their clients.
+    /// Signs API server and API client certificates.
     Api,
-    /// The proxy's certificate towards aggregated API servers.
+    /// Signs the client certificate that the front proxy presents to aggregated API servers.
     FrontProxy,
 }
 
-/// An authority with its key. `Debug` shows the kind and the key's fingerprint only.
+/// A CA with its private key. `Debug` shows only the kind and the key's fingerprint.
 pub struct Ca {
     kind: CaKind,
     certificate: CertificateDer<'static>,
@@ -61,35 +63,35 @@ pub struct Ca {
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// A certificate with the key made for it.
+/// A certificate and its newly generated key.
 #[derive(Debug)]
 pub struct Issued {
-    /// In DER.
+    /// The certificate in DER.
     pub certificate: Vec<u8>,
-    /// Its key.
+    /// The private key.
     pub key: KeyPairP256,
 }
 
-/// Why an authority made or signed nothing.
+/// An error from creating a CA or issuing a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum CaError {
-    /// The profile belongs to another authority.
-    #[error("the {0:?} authority does not sign this kind of certificate")]
+    /// The profile belongs to another CA.
+    #[error("the {0:?} CA does not sign this kind of certificate")]
     WrongAuthority(CaKind),
-    /// The CSR is too long, malformed or not signed by the key in it.
-    #[error("the certificate request is damaged or not signed by its own key")]
+    /// The CSR is too large, malformed or not signed by its own key.
+    #[error("the certificate request is malformed or not signed by its own key")]
     Request(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// A name cannot stand in a certificate.
-    #[error("{0:?} cannot stand in a certificate: use printable ASCII without spaces")]
+    /// A name is not valid in a certificate.
+    #[error("{0:?} is not a valid name in a certificate: use printable ASCII without spaces")]
     Name(String),
-    /// More groups than a certificate should carry.
-    #[error("{0} groups are too many for a certificate, which carries up to {GROUPS_LIMIT}: bind roles to fewer")]
+    /// The certificate would have too many groups.
+    #[error("a certificate can have at most {GROUPS_LIMIT} groups, got {0}: bind roles to fewer groups")]
     Groups(usize),
-    /// Stored bytes are no authority.
-    #[error("the stored authority is damaged or written by a newer mesh")]
+    /// The stored CA cannot be decoded.
+    #[error("the stored CA is corrupt or was written by a newer version of mesh")]
     Stored,
-    /// No key, no randomness, or no signature.
-    #[error("no certificate could be made")]
+    /// Key generation, random number generation or signing failed.
+    #[error("cannot create the certificate")]
     Key(#[from] KeyError),
 }
 
@@ -105,17 +107,17 @@ impl fmt::Debug for Ca {
     }
 }
 
-/// How an authority is stored. Versions are only ever added.
+/// The storage format of a CA. Add new versions; never change existing ones.
 #[derive(Serialize, Deserialize)]
 enum Stored {
     V1 { kind: CaKind, certificate: Vec<u8>, key: Vec<u8> },
 }
 
 impl Ca {
-    /// A new authority for the cluster of this id.
+    /// Creates a CA for the cluster with the given ID.
     ///
     /// # Errors
-    /// [`CaError::Key`], [`CaError::Name`].
+    /// [`CaError::Key`] or [`CaError::Name`].
     pub fn create(kind: CaKind, cluster: &str, now: SystemTime) -> Result<Self, CaError> {
         let key = KeyPairP256::generate()?.into_inner();
         let mut params = CertificateParams::default();
@@ -129,10 +131,10 @@ impl Ca {
         Self::assemble(kind, certificate, key)
     }
 
-    /// Reads what [`Ca::to_bytes`] wrote.
+    /// Decodes the output of [`Ca::to_bytes`].
     ///
     /// # Errors
-    /// [`CaError::Stored`].
+    /// [`CaError::Stored`] if the bytes are not a valid CA.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, CaError> {
         let Stored::V1 { kind, certificate, key } =
             codec::decode::<_, STORED_LIMIT>(bytes).map_err(|_| CaError::Stored)?;
@@ -143,7 +145,7 @@ impl Ca {
         Self::assemble(kind, certificate.into(), key.into_inner())
     }
 
-    /// Certificate and key: a secret, to be sealed before it is stored.
+    /// Encodes the certificate and private key. The result is secret and must be encrypted before it is stored.
     pub fn to_bytes(&self) -> Vec<u8> {
         codec::encode(&Stored::V1 {
             kind: self.kind,
@@ -158,35 +160,35 @@ impl Ca {
         Ok(Self { kind, certificate, fingerprint, issuer })
     }
 
-    /// Which authority this is.
+    /// Returns the kind of CA.
     pub fn kind(&self) -> CaKind {
         self.kind
     }
 
-    /// The authority's certificate in DER.
+    /// Returns the CA certificate in DER.
     pub fn certificate(&self) -> &[u8] {
         &self.certificate
     }
 
-    /// Hash of the authority's key: what a join token pins.
+    /// Returns the hash of the CA's public key, which join tokens pin.
     pub fn fingerprint(&self) -> KeyFingerprint {
         self.fingerprint
     }
 
-    /// A certificate with a new key.
+    /// Issues a certificate for a new key.
     ///
     /// # Errors
-    /// [`CaError`].
+    /// See [`CaError`].
     pub fn issue(&self, profile: &Profile, now: SystemTime, validity: Duration) -> Result<Issued, CaError> {
         let key = KeyPairP256::generate()?;
         let certificate = self.sign(profile, key.inner(), now, validity)?;
         Ok(Issued { certificate, key })
     }
 
-    /// A certificate, in DER, for a key that its holder keeps.
+    /// Issues a DER certificate for an existing key.
     ///
     /// # Errors
-    /// [`CaError`].
+    /// See [`CaError`].
     pub fn issue_for(
         &self,
         profile: &Profile,
@@ -197,11 +199,11 @@ impl Ca {
         self.sign(profile, key.inner(), now, validity)
     }
 
-    /// A certificate, in DER, for the key of a CSR in DER that is signed by this very key (PKCS #10, RFC 2986).
-    /// Nothing else of the CSR is used.
+    /// Issues a DER certificate for the key in a DER CSR (PKCS #10, RFC 2986). The CSR must be signed by that key. Its
+    /// other contents are ignored.
     ///
     /// # Errors
-    /// [`CaError`].
+    /// See [`CaError`].
     pub fn issue_from_csr(
         &self,
         profile: &Profile,
@@ -249,7 +251,7 @@ impl CaKind {
     }
 }
 
-/// Dates and a random serial number (20 bytes at most, positive: RFC 5280 §4.1.2.2).
+/// Sets the validity period and a random serial number (positive and at most 20 bytes, RFC 5280 §4.1.2.2).
 fn date(params: &mut CertificateParams, now: SystemTime, validity: Duration) -> Result<(), CaError> {
     let mut serial = [0; 16];
     SystemRandom::new().fill(&mut serial).map_err(|_| KeyError::from(rcgen::Error::RingUnspecified))?;
@@ -261,15 +263,15 @@ fn date(params: &mut CertificateParams, now: SystemTime, validity: Duration) -> 
     Ok(())
 }
 
-/// A CSR in DER for this key, and only for it: the authority decides the rest.
+/// Creates a DER CSR that contains only the public key. The CA decides the rest.
 ///
 /// # Errors
-/// [`KeyError`].
+/// [`KeyError`] if signing fails.
 pub fn csr(key: &KeyPairP256) -> Result<Vec<u8>, KeyError> {
     Ok(CertificateParams::default().serialize_request(key.inner())?.der().to_vec())
 }
 
-/// A certificate in DER by which a stranger shows possession of its key; vouches for nothing.
+/// Creates a self-signed DER certificate that a joining node uses only to prove possession of its key.
 pub(crate) fn self_signed(key: &KeyPairP256, now: SystemTime) -> Result<Vec<u8>, CaError> {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "mesh joiner");
@@ -277,13 +279,13 @@ pub(crate) fn self_signed(key: &KeyPairP256, now: SystemTime) -> Result<Vec<u8>,
     Ok(params.self_signed(key.inner())?.der().to_vec())
 }
 
-/// Whether `certificate` was signed by the key of `authority`, which may sign; dates are not looked at.
+/// Returns whether `authority` is a CA certificate whose key signed `certificate`. Does not check validity periods.
 pub(crate) fn is_signed_by(certificate: &[u8], authority: &[u8]) -> bool {
     let (Some(leaf), Some(ca)) = (parse_certificate(certificate), parse_certificate(authority)) else { return false };
     ca.is_ca() && !leaf.is_ca() && leaf.verify_signature(Some(ca.public_key())).is_ok()
 }
 
-/// Hash of the public key that a CSR in DER is for; `None` where it is malformed.
+/// Returns the hash of the public key in a DER CSR, or `None` if the CSR is malformed.
 pub fn csr_fingerprint(csr: &[u8]) -> Option<KeyFingerprint> {
     use x509_parser::{certification_request::X509CertificationRequest, prelude::FromDer};
     match X509CertificationRequest::from_der(csr) {

@@ -1,26 +1,26 @@
-//! Who may call what: the caller table. **Fixed early.** One row per protocol and range of methods, one function.
+//! The caller table, which authorizes calls between nodes. **Stable interface.** It has one rule per protocol and
+//! method range.
 //!
-//! Roles come from the replicated membership and the peer's proven key, never from what a peer says of itself.
-//! The table judges kinds of callers; which objects a caller may touch is judged by whoever serves the method.
+//! A caller's role comes from the replicated membership and its authenticated key, never from what the caller claims.
+//! The table authorizes by role only. Each method's handler decides which objects a caller may access.
 
 use std::ops::RangeInclusive;
 
 use crate::{Caller, Method, Protocol, Role};
 
-/// Kinds of callers, as the rows name them.
+/// A class of callers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Who {
-    /// Anybody, member or not.
+    /// Members and non-members.
     Anybody,
     /// Every member.
     Members,
-    /// Members that hold the log: voters and standbys.
+    /// Members that store the Raft log: voters and standbys.
     LogHolders,
-    /// Voters.
     Voters,
 }
 
-/// One row: callers of these kinds may call these methods.
+/// Allows a class of callers to call a range of methods.
 struct Row {
     protocol: Protocol,
     methods: RangeInclusive<u16>,
@@ -31,31 +31,32 @@ const fn row(protocol: Protocol, methods: RangeInclusive<u16>, who: Who) -> Row 
     Row { protocol, methods, who }
 }
 
-/// What is in no row is refused.
+/// Calls that match no rule are denied.
 const TABLE: &[Row] = &[
-    // Becoming a member; a member that asks again is told that it is one.
+    // Joining. A member that repeats the request is told that it has already joined.
     row(Protocol::Join, 0..=0, Who::Anybody),
     // Append, vote, snapshot, leadership transfer.
     row(Protocol::Raft, 0x000..=0x0ff, Who::LogHolders),
-    // A node's own affairs: its feed, its status, leaving.
+    // Calls about the caller's own node: its membership feed, its status, leaving.
     row(Protocol::Rpc, 0x000..=0x0ff, Who::Members),
     // Proposals and read indexes, forwarded by API servers.
     row(Protocol::Rpc, 0x100..=0x1ff, Who::Voters),
-    // Logs, commands and ports of the callee's pods: an API server has judged the user. Volumes that a controller gave up.
+    // Logs, exec and port forwarding for the callee's pods, already authorized by an API server. Also removal of
+    // released volumes.
     row(Protocol::Rpc, 0x200..=0x2ff, Who::Voters),
     row(Protocol::Gossip, 0..=0, Who::Members),
-    // Only bytes: the user is proven to the API server within them.
+    // An opaque byte stream. The user authenticates to the API server inside it.
     row(Protocol::Pipe, 0..=0, Who::Members),
-    // Packets from the sender's own pod ranges. There are no streams, hence no methods to call.
+    // Packets from the sender's own pod CIDRs. This protocol has no streams and therefore no methods.
     row(Protocol::Pods, 0..=0, Who::Members),
 ];
 
-/// Whether this caller may call this method.
+/// Returns whether `caller` may call `method`.
 pub fn allowed(protocol: Protocol, method: Method, caller: Caller) -> bool {
     TABLE.iter().any(|row| row.protocol == protocol && row.methods.contains(&method.0) && row.who.includes(caller))
 }
 
-/// Whether this caller may call anything of this protocol: where not, its connection is not kept.
+/// Returns whether `caller` may call any method of `protocol`. If not, its connection is closed.
 pub fn opens(protocol: Protocol, caller: Caller) -> bool {
     TABLE.iter().any(|row| row.protocol == protocol && row.who.includes(caller))
 }
@@ -76,7 +77,7 @@ mod tests {
     use super::*;
     use crate::NodeId;
 
-    /// May: anonymous, worker, standby, voter.
+    /// `expect` lists the results for an anonymous caller, a worker, a standby and a voter.
     fn check(protocol: Protocol, method: u16, expect: [bool; 4]) {
         let member = |role| Caller::Member(NodeId(1), role);
         let callers = [Caller::Anonymous, member(Role::Worker), member(Role::Standby), member(Role::Voter)];
@@ -85,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn the_whole_table() {
+    fn table_authorizes_each_role() {
         const NONE: [bool; 4] = [false; 4];
         const MEMBERS: [bool; 4] = [false, true, true, true];
         const LOG_HOLDERS: [bool; 4] = [false, false, true, true];
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_opens_nothing_but_join() {
+    fn non_member_may_only_join() {
         for (protocol, expect) in [
             (Protocol::Join, true),
             (Protocol::Raft, false),

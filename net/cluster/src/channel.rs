@@ -1,6 +1,6 @@
-//! Framed byte channels between nodes: the one shape of every exchange, over QUIC or in a simulation.
+//! Framed byte channels between nodes. Every exchange uses them, over QUIC or in the simulator.
 //!
-//! A frame is a little-endian `u32` length and that many bytes. A unary call is one frame each way.
+//! A frame is a little-endian `u32` length followed by that many bytes. A unary call is one frame in each direction.
 
 use std::{io, sync::Arc};
 
@@ -11,37 +11,37 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::{Caller, NodeId};
 
-/// Largest frame accepted, in bytes: a full batch of log entries with room to spare. Larger things travel in chunks.
+/// Maximum frame size in bytes. Fits a full batch of log entries. Larger payloads are sent in chunks.
 pub const FRAME_LIMIT: usize = 16 << 20;
 
-/// Frames that are sent together are written once they have so many bytes.
+/// Batched frames are written once the buffer reaches this size.
 const WRITE_BYTES: usize = 64 << 10;
 
-/// What a connection is for; one ALPN each, so that a caller is judged before its first byte is read.
+/// The purpose of a connection. Each has its own ALPN, so a caller is authorized before any data is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Protocol {
-    /// `mesh/join/1`: becoming a member. The only one open to strangers.
+    /// `mesh/join/1`: joining the cluster. The only protocol open to non-members.
     Join,
-    /// `mesh/raft/1`: agreement among those who hold the log.
+    /// `mesh/raft/1`: Raft, between nodes that store the log.
     Raft,
-    /// `mesh/rpc/1`: questions and proposals to the quorum.
+    /// `mesh/rpc/1`: queries and proposals to the quorum.
     Rpc,
     /// `mesh/gossip/1`: liveness.
     Gossip,
     /// `mesh/pipe/1`: raw TCP bytes to an API server.
     Pipe,
-    /// `mesh/pods/1`: pods' packets, as datagrams, between the endpoints that are for nothing else.
+    /// `mesh/pods/1`: pod packets as datagrams, between dedicated overlay endpoints.
     Pods,
 }
 
 impl Protocol {
-    /// Whether signs of life go beside its connections.
+    /// Returns whether heartbeat datagrams are sent alongside this protocol's connections.
     pub(crate) fn has_pulses(self) -> bool {
         matches!(self, Self::Raft | Self::Rpc | Self::Gossip)
     }
 }
 
-/// Names one call within a [`Protocol`]; the numbers are on the wire and never change their meaning.
+/// Identifies a call within a [`Protocol`]. The numbers are part of the wire format and never change meaning.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Method(pub u16);
 
@@ -54,7 +54,7 @@ impl std::fmt::Debug for Method {
     }
 }
 
-/// Both directions of one exchange.
+/// A bidirectional channel for one exchange.
 pub struct Channel {
     reader: Box<dyn AsyncRead + Send + Sync + Unpin>,
     writer: Box<dyn AsyncWrite + Send + Sync + Unpin>,
@@ -66,19 +66,19 @@ impl std::fmt::Debug for Channel {
     }
 }
 
-/// Why a frame could not be sent or received.
+/// An error from sending or receiving a frame.
 #[derive(Debug, thiserror::Error)]
 pub enum ChannelError {
-    /// The peer announced or we tried a frame over [`FRAME_LIMIT`].
-    #[error("frame of {0} bytes is over the limit")]
+    /// An incoming or outgoing frame exceeds [`FRAME_LIMIT`].
+    #[error("frame of {0} bytes exceeds the size limit")]
     TooLarge(usize),
-    /// The connection broke or ended within a frame.
-    #[error("channel broke")]
+    /// The connection failed or closed in the middle of a frame.
+    #[error("connection lost")]
     Broken(#[from] io::Error),
 }
 
 impl Channel {
-    /// A channel over any pair of byte streams.
+    /// Creates a channel from a pair of byte streams.
     pub fn new(
         reader: impl AsyncRead + Send + Sync + Unpin + 'static,
         writer: impl AsyncWrite + Send + Sync + Unpin + 'static,
@@ -89,28 +89,28 @@ impl Channel {
     /// Sends one frame.
     ///
     /// # Errors
-    /// [`ChannelError`]; the channel is then of no more use.
+    /// The channel is unusable after a [`ChannelError`].
     pub async fn send(&mut self, frame: &[u8]) -> Result<(), ChannelError> {
         send_frame(&mut self.writer, frame).await
     }
 
-    /// Receives one frame; `None` where the peer has finished.
+    /// Receives one frame, or `None` if the peer has finished sending.
     ///
     /// # Errors
-    /// [`ChannelError`]; the channel is then of no more use.
+    /// The channel is unusable after a [`ChannelError`].
     pub async fn receive(&mut self) -> Result<Option<Bytes>, ChannelError> {
         receive_frame(&mut self.reader, FRAME_LIMIT).await
     }
 
-    /// As [`Channel::receive`], for a peer that deserves less than [`FRAME_LIMIT`].
+    /// Like [`Channel::receive`], with a limit below [`FRAME_LIMIT`] for untrusted peers.
     ///
     /// # Errors
-    /// [`ChannelError`].
+    /// See [`ChannelError`].
     pub async fn receive_within(&mut self, limit: usize) -> Result<Option<Bytes>, ChannelError> {
         receive_frame(&mut self.reader, limit.min(FRAME_LIMIT)).await
     }
 
-    /// Tells the peer that no more frames follow.
+    /// Signals that no more frames follow.
     ///
     /// # Errors
     /// [`ChannelError::Broken`].
@@ -118,12 +118,12 @@ impl Channel {
         Ok(self.writer.shutdown().await?)
     }
 
-    /// The two directions apart, for exchanges that stream both ways at once.
+    /// Splits the channel into halves, for bidirectional streaming.
     pub fn split(self) -> (Receiver, Sender) {
         (Receiver(self.reader), Sender(self.writer))
     }
 
-    /// The raw bytes of both directions, for pass-through.
+    /// Returns the underlying byte streams, for tunnelling.
     pub fn into_raw(self) -> (Box<dyn AsyncRead + Send + Sync + Unpin>, Box<dyn AsyncWrite + Send + Sync + Unpin>) {
         (self.reader, self.writer)
     }
@@ -136,28 +136,28 @@ pub struct Receiver(Box<dyn AsyncRead + Send + Sync + Unpin>);
 pub struct Sender(Box<dyn AsyncWrite + Send + Sync + Unpin>);
 
 impl Receiver {
-    /// As [`Channel::receive`].
+    /// See [`Channel::receive`].
     ///
     /// # Errors
-    /// [`ChannelError`].
+    /// See [`ChannelError`].
     pub async fn receive(&mut self) -> Result<Option<Bytes>, ChannelError> {
         receive_frame(&mut self.0, FRAME_LIMIT).await
     }
 }
 
 impl Sender {
-    /// As [`Channel::send`].
+    /// See [`Channel::send`].
     ///
     /// # Errors
-    /// [`ChannelError`].
+    /// See [`ChannelError`].
     pub async fn send(&mut self, frame: &[u8]) -> Result<(), ChannelError> {
         send_frame(&mut self.0, frame).await
     }
 
-    /// Sends frames in their order, many with one write.
+    /// Sends frames in order, batching them into few writes.
     ///
     /// # Errors
-    /// [`ChannelError`].
+    /// See [`ChannelError`].
     pub async fn send_all(&mut self, frames: impl Iterator<Item = impl AsRef<[u8]>>) -> Result<(), ChannelError> {
         let mut buffer = BytesMut::new();
         for frame in frames {
@@ -170,7 +170,7 @@ impl Sender {
         Ok(self.0.flush().await?)
     }
 
-    /// As [`Channel::finish`].
+    /// See [`Channel::finish`].
     ///
     /// # Errors
     /// [`ChannelError::Broken`].
@@ -211,39 +211,39 @@ async fn receive_frame(reader: &mut (impl AsyncRead + Unpin), limit: usize) -> R
     Ok(Some(frame.freeze()))
 }
 
-/// Why no channel could be opened.
+/// An error from opening a channel.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum DialError {
-    /// No address is known for it.
+    /// No address is known for the node.
     #[error("node {0} is not a member")]
     Unknown(NodeId),
-    /// No connection in time.
+    /// No connection was established in time.
     #[error("node {node} is unreachable: {reason}")]
     Unreachable {
-        /// Whom.
+        /// The node that was dialed.
         node: NodeId,
-        /// What the network said.
+        /// The network error.
         reason: String,
     },
 }
 
-/// Opens channels to members; connections are pooled beneath.
+/// Opens channels to members over pooled connections.
 pub trait Dial: Send + Sync + 'static {
-    /// Opens a channel to a member and announces the method. The peer judges this node before it reads on.
+    /// Opens a channel to a member and sends the method. The peer authorizes this node before it reads further.
     fn open(&self, to: NodeId, protocol: Protocol, method: Method) -> BoxFuture<'_, Result<Channel, DialError>>;
 
-    /// Sends a member a sign of life, which may be lost and is not answered. Tells whether there is a connection of this protocol
-    /// beside which it can go.
+    /// Sends an unreliable, unacknowledged heartbeat to a member. Returns whether a connection of this protocol exists
+    /// to send it alongside.
     fn pulse(&self, _to: NodeId, _protocol: Protocol, _word: u64) -> bool {
         false
     }
 }
 
-/// Serves the channels of one [`Protocol`], for callers that the caller table admits.
+/// Serves the channels of one [`Protocol`] for callers that the caller table allows.
 pub trait Serve: Send + Sync + 'static {
-    /// Runs one exchange to its end.
+    /// Runs one exchange to completion.
     fn serve(self: Arc<Self>, caller: Caller, method: Method, channel: Channel) -> BoxFuture<'static, ()>;
 
-    /// Hears a member's sign of life: each once at most, and no older one after a newer. Must be quick.
+    /// Handles a member's heartbeat. Each is delivered at most once and never after a newer one. Must not block.
     fn pulse(&self, _from: NodeId, _word: u64) {}
 }

@@ -1,60 +1,60 @@
-//! Datagrams beside QUIC's, sealed: AES-128-GCM (RFC 5116) under keys that the peers' QUIC connection exports (RFC 8446 §7.5), so that only
-//! its ends have them. Why so: ADR 060. Main types: [`Header`] and [`Key`].
+//! Encrypts datagrams that are sent alongside QUIC. See ADR 060 for the rationale.
 //!
-//! A datagram is a header of 12 bytes, which is authenticated, the packet, and a tag of 16 bytes. Each direction of each connection has a key,
-//! and each packet a counter of its own under it.
+//! The cipher is AES-128-GCM (RFC 5116). Keys are exported from the peers' QUIC connection (RFC 8446 §7.5), so only its
+//! two ends have them. A datagram consists of an authenticated 12-byte header, the packet and a 16-byte tag. Each
+//! direction of a connection has its own key, and each packet has a unique counter under that key.
 
 use quinn::Connection;
 use ring::aead::{AES_128_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
-/// Bytes before the packet.
+/// Header size in bytes.
 pub const HEADER: usize = 12;
 
-/// Bytes after it.
+/// Authentication tag size in bytes.
 const TAG: usize = 16;
 
-/// Bytes around it.
+/// Bytes added to each packet.
 pub const OVERHEAD: usize = HEADER + TAG;
 
-/// Set in the first byte of every QUIC packet (RFC 9000 §17), and never in ours.
+/// This bit is set in the first byte of every QUIC packet (RFC 9000 §17) and never in these datagrams.
 const QUIC: u8 = 0x40;
 
-/// Key ids have so many bits.
+/// Width of a key ID.
 pub const ID_BITS: u32 = 24;
 
-/// What is sealed. The numbers are on the wire; RFC 9443 leaves them to nobody.
+/// The payload type. The values are part of the wire format and are unassigned in RFC 9443.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A packet.
+    /// An IP packet.
     Packet = 4,
-    /// A packet whose TCP or UDP checksum is the pseudo header's sum only.
+    /// An IP packet whose TCP or UDP checksum covers only the pseudo header.
     Partial = 5,
-    /// Zeros, to find out whether so many pass.
+    /// A path MTU probe, filled with zeros.
     Probe = 6,
-    /// The answer: how many came, in 2 bytes.
+    /// Acknowledges a probe with its size in 2 bytes.
     Heard = 7,
-    /// A member's sign of life: 8 bytes at the control port, none at the pods'.
+    /// A member's heartbeat: 8 bytes on the control port, empty on the overlay port.
     Pulse = 8,
 }
 
-/// What stands before a sealed packet: kind (1), key id (3), counter (8), big-endian.
+/// The datagram header: kind (1 byte), key ID (3) and counter (8), big-endian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
     /// What the datagram carries.
     pub kind: Kind,
-    /// Names the key, as its user told when he greeted.
+    /// The key ID that the sender announced in its greeting.
     pub id: u32,
-    /// Never the same under one key.
+    /// Unique per key.
     pub counter: u64,
 }
 
-/// Whether a datagram is QUIC's.
+/// Returns whether a datagram is a QUIC packet.
 pub fn is_quic(datagram: &[u8]) -> bool {
     datagram.first().is_some_and(|first| first & QUIC != 0)
 }
 
 impl Header {
-    /// Of a datagram that may be sealed.
+    /// Parses the header, or returns `None` if the datagram is too short or of an unknown kind.
     pub fn read(datagram: &[u8]) -> Option<Self> {
         let header = datagram.first_chunk::<HEADER>().filter(|_| datagram.len() >= OVERHEAD)?;
         let kind = match header[0] {
@@ -78,10 +78,10 @@ impl Header {
     }
 }
 
-/// One direction of one connection.
+/// The key for one direction of a connection.
 pub struct Key {
     key: LessSafeKey,
-    /// What counters are added to, so that equal ones of two keys give no equal nonces.
+    /// Combined with the counter, so that equal counters under different keys give different nonces.
     salt: [u8; NONCE_LEN],
 }
 
@@ -92,28 +92,29 @@ impl std::fmt::Debug for Key {
 }
 
 impl Key {
-    /// What both ends of a connection have under this label and context. Another layout or cipher gets another label.
+    /// Derives the key from the connection's TLS exporter. A different layout or cipher must use a different label.
     pub fn export(connection: &Connection, label: &[u8], context: &[u8]) -> Option<Self> {
         let mut secret = [0; 16 + NONCE_LEN];
         connection.export_keying_material(&mut secret, label, context).ok()?;
         Self::new(&secret)
     }
 
-    /// Key and salt.
+    /// `secret` is the key followed by the salt.
     pub fn new(secret: &[u8; 16 + NONCE_LEN]) -> Option<Self> {
         let (key, salt) = secret.split_first_chunk::<16>()?;
         let key = LessSafeKey::new(UnboundKey::new(&AES_128_GCM, key).ok()?);
         Some(Self { key, salt: salt.try_into().ok()? })
     }
 
-    /// As TLS 1.3 does it (RFC 8446 §5.3).
+    /// Builds the nonce as TLS 1.3 does (RFC 8446 §5.3).
     fn nonce(&self, counter: u64) -> Nonce {
         let mut nonce = self.salt;
         nonce[4..].iter_mut().zip(counter.to_be_bytes()).for_each(|(byte, with)| *byte ^= with);
         Nonce::assume_unique_for_key(nonce)
     }
 
-    /// Seals what stands between the places for header and tag. The counter must be new.
+    /// Encrypts the packet in place. `datagram` must include space for the header and tag. The counter must not be
+    /// reused.
     pub fn seal(&self, header: Header, datagram: &mut [u8]) {
         let (start, rest) = datagram.split_at_mut(HEADER);
         let (packet, tag) = rest.split_at_mut(rest.len() - TAG);
@@ -121,12 +122,13 @@ impl Key {
         let sealed = self.key.seal_in_place_separate_tag(self.nonce(header.counter), Aad::from(&*start), packet);
         match sealed {
             Ok(sealed) => tag.copy_from_slice(sealed.as_ref()),
-            // Only what is longer than 64 GiB; and nothing leaves in clear.
+            // Fails only above 64 GiB. Zero the packet so that no plaintext is sent.
             Err(_) => packet.fill(0),
         }
     }
 
-    /// Opens a datagram in its place: the packet begins at [`HEADER`]. Tells its length, or that nobody with the key sealed it.
+    /// Decrypts in place and returns the packet's length, or `None` if authentication fails. The packet starts at
+    /// [`HEADER`].
     pub fn open(&self, header: Header, datagram: &mut [u8]) -> Option<usize> {
         let (start, rest) = datagram.split_at_mut_checked(HEADER)?;
         let opened = self.key.open_in_place(self.nonce(header.counter), Aad::from(&*start), rest);
@@ -139,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_sealed_is_opened() {
+    fn rejects_modified_datagrams_and_wrong_keys() {
         let key = Key::new(&[9; 28]).expect("a key");
         let header = Header { kind: Kind::Partial, id: 0xab_cdef, counter: 77 };
         let mut sealed = vec![5; OVERHEAD + 100];
@@ -159,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn strange_datagrams_have_no_header() {
+    fn rejects_unknown_headers() {
         for datagram in [&[][..], &[4; OVERHEAD - 1], &[0; 100], &[9; 100], &[0x44; 100]] {
             assert_eq!(Header::read(datagram), None, "{datagram:?}");
         }

@@ -1,15 +1,15 @@
-//! Bincode with bounds, in one place: what is decoded is limited, and nothing may follow it.
+//! Bincode encoding with limits: decoding bounds the input size and rejects trailing bytes.
 
 use serde::{Serialize, de::DeserializeOwned};
 
-/// Bytes that are not what they should be.
+/// The input cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed message")]
 pub struct Malformed;
 
-/// Encodes one of our own wire types.
+/// Encodes an internal wire type.
 pub fn encode(value: &impl Serialize) -> Vec<u8> {
-    bincode::serde::encode_to_vec(value, bincode::config::standard()).expect("our wire types have no unencodable part")
+    bincode::serde::encode_to_vec(value, bincode::config::standard()).expect("wire types are always encodable")
 }
 
 /// Decodes all of `bytes`, allocating at most `LIMIT`.

@@ -1,6 +1,6 @@
-//! Where connections run: with the endpoint that they belong to, whoever opened them. Main type: [`Driver`].
+//! A quinn runtime that runs each connection on its endpoint's tokio runtime, regardless of which task opened it.
 //!
-//! A packet on a machine at rest is to wake one thread, once. [`Task`] and [`Timer`] each spare it another wake-up.
+//! On an idle machine, a packet should wake one thread once. [`Task`] and [`Timer`] each avoid one extra wake-up.
 
 use std::{
     future::Future,
@@ -22,14 +22,14 @@ use tokio::{
     time::{Sleep, sleep_until},
 };
 
-/// A timer that is put off by more than this is that of a connection which comes to rest.
+/// A timer postponed by more than this belongs to a connection that is going idle.
 const FAR: Duration = Duration::from_millis(500);
 
-/// Timers that far ahead keep a connection alive. They end with the process' next second, when it wakes anyway.
+/// Timers this far ahead are keep-alives. They are aligned to the process's one-second tick, when it wakes anyway.
 const KEEPS_ALIVE: Range<Duration> = Duration::from_secs(2)..Duration::from_secs(3);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// States of an [`Alarm`].
+/// States of a [`TaskWaker`].
 const WAITING: u8 = 0;
 const RUNNING: u8 = 1;
 const WOKEN: u8 = 2;
@@ -54,16 +54,17 @@ impl Runtime for Driver {
     }
 }
 
-/// Goes on at once where it was woken while it ran, but yields the second time.
+/// A task that is polled again immediately if it was woken while running, and yields the second time.
 ///
-/// Quinn yields after 50 µs of work, which one packet takes with cold caches, and tokio wakes another thread for each task that yields.
+/// Quinn yields after 50 µs of work, which one packet takes with cold caches. Tokio wakes another thread for each task
+/// that yields.
 struct Task {
     future: Pin<Box<dyn Future<Output = ()> + Send>>,
     alarm: Arc<Alarm>,
     waker: Waker,
 }
 
-/// Wakes a task that waits, and leaves word for one that runs.
+/// Wakes a waiting task, or sets a flag if the task is running.
 #[derive(Default)]
 struct Alarm {
     state: AtomicU8,
@@ -96,7 +97,7 @@ impl Future for Task {
         let Self { future, alarm, waker } = self.get_mut();
         alarm.task.register(context.waker());
         for _ in 0..2 {
-            // A swap, so that what a waker did before is seen.
+            // Use a swap so that the waker's earlier writes are visible.
             alarm.state.swap(RUNNING, Ordering::AcqRel);
             let polled = future.as_mut().poll(&mut Context::from_waker(waker));
             if polled.is_ready() || alarm.state.swap(WAITING, Ordering::AcqRel) == RUNNING {
@@ -108,11 +109,12 @@ impl Future for Task {
     }
 }
 
-/// Tokio leaves a timer that is put off where it was, and wakes there to move it: after each packet that is acknowledged in time.
+/// A timer that is recreated when it is postponed far. Tokio leaves a postponed timer at its old deadline and wakes up
+/// then to move it, which would happen after every acknowledged packet.
 #[derive(Debug)]
 struct Timer(Pin<Box<Sleep>>);
 
-/// When a timer ends that is to end then.
+/// Returns the effective deadline, with keep-alive timers aligned to the second.
 fn end(at: Instant) -> tokio::time::Instant {
     let keeps_alive = KEEPS_ALIVE.contains(&at.saturating_duration_since(Instant::now()));
     if keeps_alive { clock::on_grid(at.into(), SECOND) } else { at.into() }
@@ -148,8 +150,8 @@ mod tests {
     }
 
     #[test]
-    fn a_task_yields_only_the_second_time_and_loses_no_wake_up() {
-        // How often it wakes itself; then how often it runs, and how often the runtime is asked to come back.
+    fn task_yields_on_second_wake_and_loses_none() {
+        // Each case is the number of self-wakes, then the expected polls and runtime wake-ups.
         for (mut yields, expect) in [(0, (1, 0)), (1, (2, 0)), (5, (2, 1))] {
             let (polls, wakes) = (Arc::new(parking_lot::Mutex::new(Vec::new())), Arc::<Count>::default());
             let seen = polls.clone();
@@ -169,7 +171,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_timer_ends_when_it_was_last_told_to() {
+    async fn timer_fires_at_latest_deadline() {
         for millis in [10, 200, 3000] {
             let now = tokio::time::Instant::now();
             let mut timer = Driver(Handle::current()).new_timer(now.into_std() + Duration::from_millis(100));

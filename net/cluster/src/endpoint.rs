@@ -1,4 +1,4 @@
-//! The control endpoint: one UDP socket, over which this node dials members and serves them. Main type: [`Endpoint`].
+//! The control endpoint: one UDP socket on which this node dials and serves other members.
 
 use std::{
     io,
@@ -32,32 +32,32 @@ pub use crate::{
     transport::{BindError, bind},
 };
 
-/// Peers hear of a close within so long, or find out by themselves.
+/// How long to wait for peers to receive the close. After that, they rely on their idle timeout.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What the kernel keeps for the socket each way, in bytes: a moment of a thousand members.
+/// Kernel socket buffer size in each direction, in bytes. Absorbs a burst from a thousand members.
 const SOCKET_BUFFER: usize = 4 << 20;
 
 /// Announcements that may wait to be verified. Older ones are dropped; their senders repeat them.
 const ANNOUNCEMENTS: usize = 64;
 
-/// What an endpoint needs to know.
+/// Configuration of an [`Endpoint`].
 #[derive(Clone, Debug)]
 pub struct EndpointConfig {
-    /// Who this node is.
+    /// This node's identity.
     pub identity: Arc<Identity>,
-    /// Its certificate in DER, for its identity's key.
+    /// The DER certificate for the identity's key.
     pub certificate: Vec<u8>,
-    /// The certificate in DER of the node authority that signed it; joiners check it against their token.
+    /// The DER certificate of the node CA that signed it. Joining nodes verify it against their token.
     pub authority: Vec<u8>,
-    /// Who the members are.
+    /// The cluster's members.
     pub peers: Arc<PeerTable>,
 }
 
-/// Why there is no endpoint.
+/// An error from starting an endpoint.
 #[derive(Debug, thiserror::Error)]
 pub enum EndpointError {
-    /// Certificate and key do not fit.
+    /// The certificate does not match the key.
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// The socket cannot be used.
@@ -65,7 +65,7 @@ pub enum EndpointError {
     Socket(#[source] io::Error),
 }
 
-/// A handle; clones share the endpoint, which closes with the last of them.
+/// A handle to the endpoint. The endpoint closes when the last clone is dropped.
 #[derive(Clone)]
 pub struct Endpoint {
     shared: Arc<Shared>,
@@ -107,15 +107,15 @@ impl Endpoint {
     /// # Errors
     /// [`EndpointError`].
     pub fn start(config: EndpointConfig, socket: std::net::UdpSocket) -> Result<Self, EndpointError> {
-        // What the kernel allows is enough for small clusters.
+        // The kernel's limit is enough for small clusters.
         let _ = transport::enlarge(&socket, SOCKET_BUFFER);
         Self::start_on(config, Arc::new(Udp::new(socket).map_err(EndpointError::Socket)?))
     }
 
-    /// Starts on anything that carries datagrams, as a simulated network does.
+    /// Starts on any datagram transport, such as a simulated network.
     ///
     /// # Errors
-    /// [`EndpointError`].
+    /// See [`EndpointError`].
     pub fn start_over(config: EndpointConfig, datagrams: Arc<dyn Datagrams>) -> Result<Self, EndpointError> {
         Self::start_on(config, Arc::new(Adapter(datagrams)))
     }
@@ -155,51 +155,51 @@ impl Endpoint {
         self.shared.identity.id()
     }
 
-    /// Where it listens.
+    /// Returns the listen address.
     ///
     /// # Errors
-    /// Where the socket does not know.
+    /// Fails if the socket cannot report its address.
     pub fn local_address(&self) -> io::Result<SocketAddr> {
         self.shared.endpoint.local_addr()
     }
 
-    /// Serves a protocol from now on; a second handler replaces the first for new streams.
-    /// [`Protocol::Join`] is served by [`Endpoint::admit`] alone.
+    /// Registers the handler for a protocol. A later handler replaces it for new streams. Use [`Endpoint::admit`] for
+    /// [`Protocol::Join`].
     pub fn serve(&self, protocol: Protocol, handler: Arc<dyn Serve>) {
         self.shared.acceptor.serve(protocol, handler);
     }
 
-    /// Answers joiners from now on.
+    /// Starts serving join requests.
     pub fn admit(&self, admission: Arc<dyn Admission>) {
         self.shared.acceptor.admit(admission);
     }
 
-    /// Shows a renewed certificate from the next handshake on; connections stand.
+    /// Uses a renewed certificate for new handshakes. Existing connections stay open.
     ///
     /// # Errors
-    /// [`TlsError`] where it is not for this node's key; the old one stays.
+    /// [`TlsError`] if the certificate is not for this node's key. The old certificate then stays in use.
     pub fn set_certificate(&self, certificate: Vec<u8>, authority: Vec<u8>) -> Result<(), TlsError> {
         self.shared.credentials.replace(vec![certificate, authority], self.shared.identity.key())
     }
 
-    /// Bytes of the connections that this node opened, both ways and by purpose.
+    /// Returns the bytes sent and received on connections that this node opened, by protocol.
     pub fn traffic(&self) -> Traffic {
         self.shared.pool.traffic()
     }
 
-    /// The member that told this node that it was removed from the cluster, once one did. Removal is for ever.
+    /// Watches for the member that reports this node's removal from the cluster. Removal is permanent.
     pub fn dismissed(&self) -> watch::Receiver<Option<NodeId>> {
         self.shared.pool.dismissed()
     }
 
-    /// This member was handed this node's vote: it is believed when it says that this node was removed, although a node that leaves
-    /// may not hear any more that it votes.
+    /// Trusts `successor`, which took over this node's vote, to report this node's removal. A leaving node may never
+    /// learn that its successor became a voter.
     pub fn believe(&self, heir: NodeId) {
         self.shared.pool.believe(heir);
     }
 
-    /// The newest caller that is no member here although the cluster's own authority has certified it as one: it was removed, or is
-    /// unknown here yet.
+    /// Watches the latest caller that has a node certificate from the cluster's CA but is not in the peer table. It was
+    /// either removed or is not yet known here.
     pub fn certified_strangers(&self) -> watch::Receiver<Option<KeyFingerprint>> {
         self.shared.acceptor.certified_strangers.subscribe()
     }
@@ -228,7 +228,7 @@ impl Endpoint {
         self.shared.pool.verify(member, addresses).await
     }
 
-    /// Tells all peers goodbye and ends all exchanges. The endpoint is then of no more use.
+    /// Closes all connections and cancels all exchanges. The endpoint is unusable afterwards.
     pub async fn close(&self) {
         self.shared.stop();
         let _ = timeout(CLOSE_TIMEOUT, self.shared.endpoint.wait_idle()).await;

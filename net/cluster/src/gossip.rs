@@ -1,13 +1,13 @@
-//! Who is alive, by gossip: each node counts up, and the others notice when it falls silent.
+//! Liveness detection by gossip. Each node increments a heartbeat counter, and the others notice when it stops.
 //!
-//! Chitchat (scuttlebutt, phi-accrual failure detection) over [`crate::Protocol::Gossip`]. **Gossip is a hint**,
-//! relayed and forgeable by any member: only ids of the peer table are believed, and keys, addresses and roles never
-//! come from it.
+//! Runs chitchat (scuttlebutt with phi-accrual failure detection) over [`crate::Protocol::Gossip`]. **Gossip is only a
+//! hint**, because any member can relay or forge it. Only IDs in the peer table are accepted, and keys, addresses and
+//! roles never come from gossip.
 //!
-//! That a voter lives, and to voters that anybody does, is shown oftener than gossip comes round: by sealed datagrams that cost next to nothing.
+//! Voters also exchange cheap encrypted heartbeat datagrams with the other members, more often than gossip rounds.
 //!
-//! Each message tells of everybody who gossips, and sooner or later each calls on each: what that costs grows with the square of
-//! their number. So in large clusters only voters do, and the others show in another way that they live.
+//! Each message covers all participants, and every pair eventually exchanges messages, so the cost is quadratic. In
+//! large clusters only voters gossip, and other nodes report liveness separately.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,45 +34,46 @@ mod inbound;
 mod outbound;
 mod transport;
 
-/// Messages that may wait to be read: some rounds of a large cluster; more are lost, as on UDP.
+/// Inbox capacity, enough for a few rounds in a large cluster. Further messages are dropped, as with UDP.
 const INBOX: usize = 256;
 
-/// Silence that makes a node dead, in gossip intervals, where no signs of life are expected of it.
+/// Number of gossip intervals without an update after which a node that sends no heartbeat datagrams is dead.
 const SILENCE_INTERVALS: f64 = 4.0;
 
-/// Heartbeats remembered per node. Few, so that a stream of quick ones never makes the detector impatient: with a
-/// prior of two intervals, weighing as much as five heartbeats, the silence never falls below [`SILENCE_INTERVALS`].
+/// Heartbeat samples per node. The window is small so that a burst of heartbeats cannot make the detector too
+/// sensitive. With a prior of two intervals that weighs as much as five samples, the timeout never falls below
+/// [`DEAD_AFTER_INTERVALS`].
 const WINDOW: usize = 5;
 
-/// Forgotten so long after death: old generations of restarted nodes do not pile up in every digest.
+/// Dead nodes are forgotten after this long, so that old generations of restarted nodes do not accumulate in digests.
 const FORGET_AFTER: Duration = Duration::from_secs(120);
 
-/// How often a node shows that it lives; then it also calls on members that are not seen alive, which repairs whatever gossip itself did not
-/// find.
+/// Interval between heartbeat datagrams. At the same interval, the node contacts members that appear dead, in case
+/// gossip missed them.
 const PULSE_PERIOD: Duration = Duration::from_millis(500);
 
-/// Members called on at a time.
+/// Number of apparently dead members contacted at a time.
 const CALLS: usize = 3;
 
-/// Pause before gossip is started anew after it broke.
+/// Delay before gossip restarts after a failure.
 const RESTART_PAUSE: Duration = Duration::from_millis(500);
 
-/// What gossip needs to know.
+/// Configuration of [`Gossip`].
 #[derive(Clone, Debug)]
 pub struct GossipConfig {
     /// This node.
     pub id: NodeId,
-    /// Id and incarnation of the cluster; others are not listened to.
+    /// The cluster's ID and incarnation. Messages from other clusters are ignored.
     pub cluster: String,
-    /// Higher at each start of this node than before: milliseconds since 1970, say.
+    /// Must increase with each start of this node, for example milliseconds since the Unix epoch.
     pub generation: u64,
-    /// Between rounds.
+    /// Interval between rounds.
     pub interval: Duration,
-    /// Whether only voters gossip. A node that does not hears of nobody here.
+    /// Whether only voters gossip. A node that does not gossip sees no other node as live.
     pub voters_only: watch::Receiver<bool>,
 }
 
-/// A running gossip; ends when dropped.
+/// A running gossip instance. Stops when dropped.
 #[derive(Debug)]
 pub struct Gossip {
     live: watch::Receiver<BTreeSet<NodeId>>,
@@ -121,12 +122,12 @@ impl Gossip {
         self.inbound.clone()
     }
 
-    /// When members last sent something themselves.
+    /// Returns the times of the last direct contact from each member.
     pub fn heard(&self) -> Arc<Heard> {
         self.inbound.heard.clone()
     }
 
-    /// The members that are heard of, this node always among them. A rumour: any member can forge it.
+    /// Watches the set of live members, which always includes this node. Any member can forge this information.
     pub fn live(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.live.clone()
     }
@@ -143,13 +144,14 @@ struct Runner {
 }
 
 impl Runner {
-    /// Gossips, and starts anew under the next generation whenever chitchat ends (it panics past 64 KiB of digest).
+    /// Runs gossip and restarts it with the next generation whenever chitchat exits. Chitchat panics if a digest
+    /// exceeds 64 KiB.
     async fn run(mut self) {
         loop {
             self.wait_for_part().await;
             match self.spawn().await {
                 Ok(handle) => self.follow(&handle).await,
-                Err(error) => error!(%error, "gossip not started, next try in {RESTART_PAUSE:?}"),
+                Err(error) => error!(%error, "cannot start gossip, retrying in {RESTART_PAUSE:?}"),
             }
             sleep(RESTART_PAUSE).await;
             self.config.generation += 1;
@@ -161,7 +163,7 @@ impl Runner {
         role == Role::Voter || !*self.config.voters_only.borrow()
     }
 
-    /// Whether this node does.
+    /// Whether this node gossips.
     fn takes_part(&self) -> bool {
         self.peers.load().get(self.config.id).is_none_or(|own| self.gossips(own.role))
     }
@@ -187,7 +189,7 @@ impl Runner {
         chitchat::spawn_chitchat(chitchat_config(&self.config), Vec::new(), &messages).await.map(Running)
     }
 
-    /// Until chitchat ends, or this node has no part in it any more.
+    /// Publishes liveness until chitchat exits or this node stops participating.
     async fn follow(&self, handle: &Running) {
         let handle = &handle.0;
         let mut seen = handle.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
@@ -203,7 +205,7 @@ impl Runner {
         while self.takes_part() {
             self.publish(&seen.borrow_and_update());
             tokio::select! {
-                reason = &mut ended => return warn!(?reason, "gossip broke, restarting"),
+                reason = &mut ended => return warn!(?reason, "gossip failed, restarting"),
                 Ok(()) = seen.changed() => {}
                 Ok(()) = changes.changed() => self.call(handle, &mut turn),
                 Ok(()) = voters_only.changed() => {}
@@ -217,12 +219,13 @@ impl Runner {
         }
     }
 
-    /// Whether two members show each other that they live: those who decide by it are voters, and all want to know which of them do.
+    /// Returns whether this node exchanges heartbeats with a member of role `other`. Voters need everyone's liveness
+    /// for their decisions, and everyone needs the voters'.
     fn pulses(&self, peers: &Peers, other: Role) -> bool {
         other == Role::Voter || peers.get(self.config.id).is_some_and(|own| own.role == Role::Voter)
     }
 
-    /// Shows that this node lives. Where there is no connection beside which that can go, gossip opens one.
+    /// Sends heartbeats. If a peer has no connection to send them alongside, starts a gossip exchange to open one.
     fn pulse(&self, handle: &ChitchatHandle) {
         let peers = self.peers.load();
         for id in self.live.borrow().iter().filter(|id| **id != self.config.id) {
@@ -233,17 +236,17 @@ impl Runner {
         }
     }
 
-    /// Whether a member's own signs of life say otherwise than gossip.
+    /// Returns whether a member's direct heartbeats have stopped, which overrides gossip.
     fn is_silent(&self, peers: &Peers, peer: &Peer) -> bool {
         self.pulses(peers, peer.role) && self.inbound.heard.has_fallen_silent(peer.id)
     }
 
-    /// Believes of what is seen only members, each at the address that its id makes.
+    /// Publishes the live set. Accepts only members whose gossip address matches their ID.
     fn publish(&self, seen: &BTreeMap<ChitchatId, NodeState>) {
         let peers = self.peers.load();
         let told = |id: &ChitchatId| node_at(id.gossip_advertise_addr).filter(|node| node.to_string() == *id.node_id);
         let is_believed = |node: &NodeId| peers.get(*node).is_some_and(|peer| !self.is_silent(&peers, peer));
-        // Gossip with those that pulse is so rare that chitchat may doubt them.
+        // Gossip with nodes that send heartbeats is so infrequent that chitchat may consider them dead.
         let stays = |node: &NodeId| self.takes_part() && self.inbound.heard.pulses(*node);
         let staying: Vec<_> = self.live.borrow().iter().copied().filter(stays).collect();
         let others = seen.keys().filter_map(told).chain(staying).filter(is_believed);
@@ -251,7 +254,7 @@ impl Runner {
         self.live.send_if_modified(|old| std::mem::replace(old, live) != *old);
     }
 
-    /// Calls on some members that are not seen alive, all in their turn.
+    /// Contacts a few members that appear dead, in round-robin order.
     fn call(&self, handle: &ChitchatHandle, turn: &mut usize) {
         let live = self.live.borrow().clone();
         let peers = self.peers.load();
@@ -264,7 +267,7 @@ impl Runner {
     }
 }
 
-/// Chitchat's own task outlives its handle, so that it is ended here.
+/// Aborts chitchat's task on drop, which its own handle does not do.
 struct Running(ChitchatHandle);
 
 impl Drop for Running {
@@ -273,7 +276,7 @@ impl Drop for Running {
     }
 }
 
-/// Stands where tests break chitchat.
+/// Replaces the fault injection that tests use to break chitchat.
 #[cfg(not(test))]
 struct NoFault;
 

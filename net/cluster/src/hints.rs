@@ -24,7 +24,7 @@ const PER_MEMBER: usize = 6;
 /// Shortest time between two changes of one member's hints from one source.
 const CHANGE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Where a hint came from. Each source has its own slot, so that hearsay cannot evict first-hand knowledge.
+/// Where a hint came from. Each source has its own slot, so that a relayed hint cannot evict a directly observed one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     /// The member sent it over an authenticated connection.

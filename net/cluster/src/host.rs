@@ -21,7 +21,7 @@ use crate::socket::udp::awaited;
 /// `RTMGRP_IPV4_IFADDR`, `RTMGRP_IPV4_ROUTE`, `RTMGRP_IPV6_IFADDR` and `RTMGRP_IPV6_ROUTE` of rtnetlink(7).
 const GROUPS: u32 = 0x10 | 0x40 | 0x100 | 0x400;
 
-/// Most notifications read at once, so that a routing daemon cannot keep the thread busy.
+/// Maximum notifications read at once, so that a routing daemon cannot keep the thread busy.
 const BATCH: usize = 4096;
 
 /// An address that is assigned to an interface.

@@ -1,7 +1,7 @@
-//! One echo (ping): does the kernel at this address answer, and how fast? See RFC 792 and RFC 4443 §4.1.
+//! Sends one ICMP echo request (ping) and measures the round-trip time. See RFC 792 and RFC 4443 §4.1.
 //!
-//! To another node's overlay address the packet goes through the pods' tunnel, there and back, as any pod's does. Needs
-//! `CAP_NET_RAW`. Leaves out everything but the answer: an unreachable address is one that does not answer.
+//! A ping to another node's overlay address passes through the overlay in both directions, like pod traffic. Requires
+//! `CAP_NET_RAW`. ICMP errors are ignored, so an unreachable address results in a timeout.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -14,26 +14,26 @@ use nix::sys::socket::{
 };
 use nix::sys::time::{TimeVal, TimeValLike};
 
-/// Bytes after the header, as ping(8) sends: an answer cannot be guessed.
+/// Payload size, as in ping(8). The payload is random so that a reply cannot be guessed.
 const PAYLOAD: usize = 56;
 
-/// Longest answer that is looked at, in bytes: IPv4's header with options, ours and the payload.
+/// Receive buffer size in bytes. Fits an IPv4 header with options, the ICMP header and the payload.
 const ANSWER_LIMIT: usize = 256;
 
-/// Types of the question and of its answer.
+/// The ICMP types of echo request and echo reply.
 const TYPES: fn(bool) -> (u8, u8) = |ipv4| if ipv4 { (8, 0) } else { (128, 129) };
 
-/// Asks and waits for the answer, in the calling thread.
+/// Pings `to` and returns the round-trip time. Blocks the calling thread.
 ///
 /// # Errors
-/// The system's; [`io::ErrorKind::TimedOut`] where nothing came back in time.
+/// Fails on a socket error, or with [`io::ErrorKind::TimedOut`] if no reply arrives in time.
 pub fn echo(to: IpAddr, limit: Duration) -> io::Result<Duration> {
     let (family, protocol) = match to {
         IpAddr::V4(_) => (AddressFamily::Inet, SockProtocol::Icmp),
         IpAddr::V6(_) => (AddressFamily::Inet6, SockProtocol::IcmpV6),
     };
     let socket = socket(family, SockType::Raw, SockFlag::SOCK_CLOEXEC, protocol)?;
-    // The kernel hands over only what comes from there.
+    // Connecting makes the kernel deliver only packets from that address.
     connect(socket.as_raw_fd(), &SockaddrStorage::from(SocketAddr::new(to, 0)))?;
     let question = question(to.is_ipv4(), rand::random(), rand::random());
     let asked = Instant::now();
@@ -48,39 +48,39 @@ pub fn echo(to: IpAddr, limit: Duration) -> io::Result<Duration> {
         let mut packet = [0; ANSWER_LIMIT];
         match recv(socket.as_raw_fd(), &mut packet, MsgFlags::empty()) {
             Ok(length) if answers(to.is_ipv4(), &packet[..length], &question) => return Ok(asked.elapsed()),
-            // Somebody else's answer, or a look at the clock.
+            // A reply to another request, a timeout or a signal. Check the deadline again.
             Ok(_) | Err(nix::Error::EAGAIN | nix::Error::EINTR) => {}
             Err(error) => return Err(error.into()),
         }
     }
 }
 
-/// An echo request: type, code, checksum, identifier, sequence number, payload.
+/// Builds an echo request: type, code, checksum, identifier, sequence number, payload.
 fn question(ipv4: bool, identifier: [u8; 4], payload: [u8; PAYLOAD]) -> Vec<u8> {
     let mut question = vec![TYPES(ipv4).0, 0, 0, 0];
     question.extend(identifier);
     question.extend(payload);
     if ipv4 {
-        // IPv6's covers the addresses too, and is the kernel's matter.
+        // The ICMPv6 checksum also covers the addresses, and the kernel computes it.
         let sum = checksum(&question).to_be_bytes();
         question[2..4].copy_from_slice(&sum);
     }
     question
 }
 
-/// Whether a packet answers this question. A raw IPv4 socket hands over the IP header too.
+/// Returns whether `packet` is the reply to `request`. A raw IPv4 socket includes the IP header.
 fn answers(ipv4: bool, packet: &[u8], question: &[u8]) -> bool {
     let header = if ipv4 { packet.first().map_or(0, |first| usize::from(first & 0xf) * 4) } else { 0 };
     let Some(answer) = packet.get(header..) else { return false };
     answer.first() == Some(&TYPES(ipv4).1) && answer.get(4..) == question.get(4..)
 }
 
-/// RFC 1071.
+/// Computes the Internet checksum (RFC 1071).
 fn checksum(bytes: &[u8]) -> u16 {
     let words = bytes.chunks(2).map(|pair| u32::from(pair[0]) << 8 | u32::from(pair.get(1).copied().unwrap_or(0)));
     let sum: u32 = words.sum();
     let folded = (sum >> 16) + (sum & 0xffff);
-    // Folded twice, the sum has 16 bits.
+    // After folding twice, the sum fits in 16 bits.
     let sum = (folded + (folded >> 16)) as u16;
     !sum
 }
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_question_sums_up_and_only_its_own_answer_counts() {
+    fn request_has_valid_checksum_and_matches_only_its_reply() {
         let question = question(true, [1, 2, 3, 4], [7; PAYLOAD]);
         assert_eq!((checksum(&question), question[0]), (0, 8));
         let packet = |kind: u8, change: usize| {
@@ -100,14 +100,14 @@ mod tests {
             packet
         };
         assert!(answers(true, &packet(0, 22), &question), "the checksum differs");
-        assert!(!answers(true, &packet(8, 22), &question), "a question is no answer");
+        assert!(!answers(true, &packet(8, 22), &question), "a request is not a reply");
         assert!(!answers(true, &packet(0, 27), &question), "another sequence number");
         assert!(!answers(true, &packet(0, 60), &question), "another payload");
-        assert!(!answers(true, &[0x4f; 8], &question) && !answers(true, &[], &question), "cut off");
+        assert!(!answers(true, &[0x4f; 8], &question) && !answers(true, &[], &question), "truncated");
     }
 
     #[test]
-    fn loopback_answers_where_we_may_ask() {
+    fn pings_loopback_if_permitted() {
         for to in [IpAddr::from([127, 0, 0, 1]), "::1".parse().unwrap()] {
             match echo(to, Duration::from_secs(5)) {
                 Ok(took) => assert!(took < Duration::from_secs(5)),

@@ -1,13 +1,13 @@
-//! Who is at the other end of a connection. The identities themselves are [`membership`]'s.
+//! The identity of a connection's peer. The ID types are defined in [`membership`].
 
 pub use membership::id::NodeIdError;
 pub use membership::{NodeId, Role};
 
-/// Who is at the other end, proven by its key; never by what it says.
+/// The peer of a connection, as authenticated by its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// Showed no key that the membership knows.
+    /// The peer's key does not belong to a member.
     Anonymous,
-    /// A member, in its present role.
+    /// A member, with its current role.
     Member(NodeId, Role),
 }

@@ -1,7 +1,8 @@
-//! A node's key and [`NodeId`], made once with its data directory and never again. **Fixed early.**
+//! A node's key and [`NodeId`], created once with its data directory. **Stable format.**
 //!
-//! One file (0600, in a directory of 0700), written whole or not at all: a header line, the id, a checksum that
-//! binds the two, and the key as PKCS#8 PEM. The key comes from the operating system's randomness.
+//! They are stored in one atomically written file (mode 0600, in a directory with mode 0700). It holds a header line,
+//! the ID, a checksum over ID and key, and the key as PKCS#8 PEM. The key comes from the operating system's random
+//! number generator.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -23,48 +24,49 @@ pub const IDENTITY_FILE: &str = "node.identity";
 /// First line of the file.
 const HEADER: &str = "mesh node identity 1";
 
-/// How it begins in every version.
+/// The header prefix that all versions share.
 const ANY_VERSION: &str = "mesh node identity ";
 
-/// Largest file looked at, in bytes: a real one has about 400.
+/// Maximum file size in bytes. A real file has about 400.
 const FILE_LIMIT: u64 = 4096;
 
-/// Who this node is. `Debug` shows the id and the key's fingerprint only.
+/// This node's ID and key. `Debug` shows only the ID and the key's fingerprint.
 #[derive(Debug)]
 pub struct Identity {
     id: NodeId,
     key: KeyPairP256,
 }
 
-/// Why there is no identity. Each names the file and the remedy.
+/// An error from loading or creating the identity. The messages name the file and the fix.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// The file system refused.
+    /// A file system operation failed.
     #[error("cannot {doing} {}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation.
         doing: &'static str,
-        /// Upon what.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Not written by mesh.
+    /// The file was not written by mesh.
     #[error("{} is not a mesh identity: choose an empty data directory, or move the file away", path.display())]
     Foreign {
         /// The file.
         path: PathBuf,
     },
-    /// Written by a later release.
+    /// The file was written by a newer version.
     #[error(
-        "{} is of a later release of mesh: install the release that ran here last, or a later one; all is as it was",
+        "{} was written by a newer release of mesh: install the release that last ran here, or a newer one; \
+         nothing was changed",
         path.display()
     )]
     Newer {
         /// The file.
         path: PathBuf,
     },
-    /// Written by mesh and changed since.
+    /// The file is corrupt.
     #[error(
         "{} is damaged ({what}): restore it from a copy, or delete member.json in the data directory and run `mesh join --replace`, \
          which keeps the volumes",
@@ -73,32 +75,32 @@ pub enum IdentityError {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// Which part.
+        /// The part that is invalid.
         what: &'static str,
     },
-    /// Others could have read the key.
-    #[error("{} may be read by others (mode {mode:o}): run `chmod 600 {}`", path.display(), path.display())]
+    /// The file's permissions let other users read the key.
+    #[error("{} is readable by other users (mode {mode:o}): run `chmod 600 {}`", path.display(), path.display())]
     Exposed {
         /// The file.
         path: PathBuf,
-        /// Its mode.
+        /// The file's mode.
         mode: u32,
     },
-    /// No key could be made.
-    #[error("no key could be made for {}", path.display())]
+    /// Key generation failed.
+    #[error("cannot generate a key for {}", path.display())]
     Key {
-        /// The file it was for.
+        /// The identity file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: KeyError,
     },
 }
 
 impl Identity {
-    /// Reads the identity of a data directory, or makes it with the directory where neither is there.
+    /// Loads the identity from a data directory. Creates the identity and the directory if they do not exist.
     ///
     /// # Errors
-    /// [`IdentityError`]; nothing is changed then.
+    /// Nothing is changed after an [`IdentityError`].
     pub fn load_or_create(dir: &Path, rng: &mut (impl Rng + ?Sized)) -> Result<Self, IdentityError> {
         match Self::load(dir)? {
             Some(identity) => Ok(identity),
@@ -106,10 +108,10 @@ impl Identity {
         }
     }
 
-    /// Reads the identity of a data directory; `None` where it has none.
+    /// Loads the identity from a data directory, or returns `None` if it has none.
     ///
     /// # Errors
-    /// [`IdentityError`].
+    /// See [`IdentityError`].
     pub fn load(dir: &Path) -> Result<Option<Self>, IdentityError> {
         let path = dir.join(IDENTITY_FILE);
         let file = match File::open(&path) {
@@ -126,12 +128,12 @@ impl Identity {
         parse(&text, path).map(Some)
     }
 
-    /// An identity of its own key that lies on no disk: tests, and trying a join.
+    /// Creates an in-memory identity with a new key, for tests and trial joins.
     ///
     /// # Errors
-    /// [`KeyError`].
+    /// [`KeyError`] if key generation fails.
     pub fn ephemeral(rng: &mut (impl Rng + ?Sized)) -> Result<Self, KeyError> {
-        // The upper 8 bits name the cell, which is 0.
+        // The upper 8 bits are the cell number, which is 0.
         Ok(Self { id: NodeId(rng.next_u64() >> 8), key: KeyPairP256::generate()? })
     }
 
@@ -145,7 +147,7 @@ impl Identity {
         &self.key
     }
 
-    /// Hash of the public key: what the membership pins.
+    /// Returns the hash of the public key, which the membership pins.
     pub fn fingerprint(&self) -> KeyFingerprint {
         self.key.fingerprint()
     }
@@ -155,7 +157,7 @@ impl Identity {
         let builder = |path: &Path| fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
         builder(dir).map_err(io_error("create", dir))?;
         let identity = Self::ephemeral(rng).map_err(|source| IdentityError::Key { path: path.clone(), source })?;
-        // Written aside and linked into place: whole or absent, and never over an identity that is there.
+        // Write a temporary file and hard-link it into place. This is atomic and never overwrites an existing identity.
         let aside = dir.join(format!(".{IDENTITY_FILE}.{}", identity.id));
         let written = write_durably(&aside, format(&identity).as_bytes())
             .and_then(|()| fs::hard_link(&aside, &path))
@@ -182,7 +184,7 @@ fn format(identity: &Identity) -> String {
     format!("{HEADER}\nid: {}\ncheck: {check}\n{}", identity.id, identity.key.to_pem())
 }
 
-/// Binds id and key, so that a flipped digit of the id is noticed.
+/// Covers both ID and key, so that a corrupted ID is detected.
 fn checksum(id: NodeId, key: &KeyPairP256) -> KeyFingerprint {
     KeyFingerprint(sha256(&[b"mesh node identity 1", &id.0.to_be_bytes(), &key.fingerprint().0]))
 }
@@ -225,18 +227,18 @@ mod tests {
     }
 
     #[test]
-    fn is_made_once_and_read_back() {
+    fn is_created_once_and_reloaded() {
         let (_dir, data, first) = made();
         let again = Identity::load_or_create(&data, &mut StdRng::seed_from_u64(2)).unwrap();
         assert_eq!((again.id(), again.fingerprint()), (first.id(), first.fingerprint()));
         assert_eq!(first.id().0 >> 56, 0, "the cell is 0");
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode(&data), mode(&data.join(IDENTITY_FILE))), (0o700, 0o600));
-        assert_eq!(fs::read_dir(&data).unwrap().count(), 1, "nothing is left aside");
+        assert_eq!(fs::read_dir(&data).unwrap().count(), 1, "no temporary file remains");
     }
 
     #[test]
-    fn a_second_creation_never_replaces_the_first() {
+    fn second_creation_keeps_first_identity() {
         let (_dir, data, first) = made();
         assert!(matches!(
             Identity::create(&data, &mut StdRng::seed_from_u64(2)),
@@ -246,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn every_damaged_byte_is_noticed() {
+    fn detects_any_corrupt_byte() {
         let (_dir, data, identity) = made();
         let path = data.join(IDENTITY_FILE);
         let text = fs::read(&path).unwrap();
@@ -255,7 +257,7 @@ mod tests {
             damaged[place] ^= 2;
             match parse(&damaged, path.clone()) {
                 Err(error) => assert!(error.to_string().contains(IDENTITY_FILE)),
-                // Letters of the PEM frame may be read leniently; the content may not differ.
+                // The PEM framing may be parsed leniently, but the content must be unchanged.
                 Ok(read) => {
                     assert_eq!(
                         (read.id(), read.fingerprint()),
@@ -264,12 +266,12 @@ mod tests {
                     );
                 }
             }
-            assert!(parse(&text[..place.min(text.len() - 2)], path.clone()).is_err(), "cut at {place}");
+            assert!(parse(&text[..place.min(text.len() - 2)], path.clone()).is_err(), "truncated at {place}");
         }
     }
 
     #[test]
-    fn a_foreign_or_exposed_file_is_refused_with_its_remedy() {
+    fn rejects_foreign_or_exposed_file_with_fix() {
         let (_dir, data, _) = made();
         let path = data.join(IDENTITY_FILE);
         fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();

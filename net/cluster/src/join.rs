@@ -1,4 +1,5 @@
-//! The joiner's side: finds the cluster that its token pins, and only then shows the token's secret.
+//! The client side of joining. Verifies that the cluster matches the token's CA hash before it sends the token's
+//! secret.
 
 use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -22,74 +23,76 @@ use crate::{
 /// The one method of [`Protocol::Join`].
 const JOIN: Method = Method(0);
 
-/// The longest wait for an answer: the cluster decides within half of it.
+/// Response timeout. The server decides within half of this time.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Spread of the retries of joiners that were sent away together.
+/// Maximum jitter, which spreads the retries of nodes that were rejected together.
 const JITTER_MS: u64 = 1000;
 
-/// Pause after nobody answered: a member may be restarting, or answering many others.
+/// Retry delay when no member responds. A member may be restarting or busy.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// The longest pause that a server may ask for.
+/// Upper bound on the retry delay that a server can request.
 const RETRY_AFTER_LIMIT: Duration = Duration::from_secs(10);
 
-/// Why this machine did not join. Each tells its user what to do.
+/// An error from joining. The messages suggest a fix.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// Nobody there.
-    #[error("no member answers ({reason}): is `mesh` up there, and is the UDP port open?")]
+    /// No member responded.
+    #[error("no member responds ({reason}): check that mesh is running there and that its UDP port is open")]
     Unreachable {
-        /// Where it was looked for.
+        /// The addresses that were tried.
         addresses: Vec<SocketAddr>,
-        /// What the network said.
+        /// The network error.
         reason: String,
     },
-    /// Somebody there, but not whom the token pins. The secret was not sent.
+    /// The server's CA does not match the token. The secret was not sent.
     #[error(
-        "the cluster at {addresses:?} is not the token's: its CA key hash is {}, the token's is {expected}; take the \
-         token from a member of the cluster you mean, with `mesh token create`",
+        "the cluster at {addresses:?} does not match the token: its CA key hash is {}, but the token has \
+         {expected}; run `mesh token create` on a member of the cluster that you want to join",
         found.map_or("missing".into(), |hash| hash.to_string())
     )]
     WrongCluster {
-        /// Where it was looked for.
+        /// The addresses that were tried.
         addresses: Vec<SocketAddr>,
-        /// The token's.
+        /// The CA hash in the token.
         expected: CaHash,
-        /// The server's.
+        /// The server's CA hash.
         found: Option<CaHash>,
     },
-    /// The cluster said no.
+    /// The cluster rejected the request.
     #[error(transparent)]
     Refused(JoinRefusal),
-    /// The connection broke before the answer.
-    #[error("the connection broke before the answer: run the same command again")]
+    /// The connection failed before the response arrived.
+    #[error("the connection failed before the response arrived: run the same command again")]
     Broken(#[from] ChannelError),
-    /// The connection ended without an answer.
-    #[error("the member gave no answer: it may not admit nodes yet; run the same command again")]
+    /// The connection closed without a response.
+    #[error("the member did not respond: it may not accept joins yet; run the same command again")]
     NoAnswer,
-    /// The answer contradicts itself or the token.
-    #[error("the cluster's answer cannot be trusted: {0}")]
+    /// The response is inconsistent or does not match the token.
+    #[error("the cluster's response cannot be trusted: {0}")]
     BadAnswer(&'static str),
-    /// This machine cannot make what it has to show.
-    #[error("this node's key makes no certificate")]
+    /// The self-signed certificate could not be created.
+    #[error("cannot create a certificate for this node's key")]
     Certificate(#[from] CaError),
-    /// Nor a request.
-    #[error("this node's key makes no certificate request")]
+    /// The CSR could not be created.
+    #[error("cannot create a certificate request for this node's key")]
     Request(#[from] KeyError),
-    /// Nor a TLS configuration.
+    /// The TLS configuration could not be created.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// No socket to ask from.
-    #[error("no UDP socket to join from")]
+    /// The UDP socket could not be opened.
+    #[error("cannot open a UDP socket for joining")]
     Socket(#[source] std::io::Error),
 }
 
-/// Joins through the first of `addresses` that answers, or through the voters that it names. The request's token, secret, node and CSR are set
-/// here from `token` and `identity`. A cluster that is busy or does not answer is asked again until `patience` is used up.
+/// Joins through the first of `addresses` that responds, or through the voters that it redirects to.
+///
+/// Fills in the request's token, secret, node ID and CSR from `token` and `identity`. Retries while the cluster is busy
+/// or unreachable, for at most `time_limit`.
 ///
 /// # Errors
-/// [`JoinError`].
+/// See [`JoinError`].
 pub async fn join(
     identity: &Identity,
     token: &Token,
@@ -123,7 +126,7 @@ pub async fn join(
             return Err(error);
         }
         if !std::mem::replace(&mut is_told, true) {
-            tracing::warn!(%error, "not joined yet, asking again for {} s", patience.as_secs());
+            tracing::warn!(%error, "cannot join yet, retrying for up to {} s", patience.as_secs());
         }
         sleep(wait).await;
     }
@@ -134,14 +137,14 @@ impl JoinError {
         if let Self::Refused(refusal) = self { refusal.voters() } else { None }
     }
 
-    /// When asking again may help; `None` where it does not.
+    /// Returns the retry delay, or `None` if the error is permanent.
     fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Refused(JoinRefusal::Busy { retry_after_ms }) => {
                 Some(Duration::from_millis(u64::from(*retry_after_ms)).min(RETRY_AFTER_LIMIT))
             }
             Self::Unreachable { .. } | Self::Broken(_) | Self::NoAnswer => Some(RETRY_PAUSE),
-            // The votes move just now.
+            // The set of voters is changing.
             _ => self.voters().map(|_| RETRY_PAUSE),
         }
     }
@@ -177,14 +180,15 @@ async fn ask(
     let frame = asked.await.map_err(|_| JoinError::NoAnswer)??;
     connection.close(quinn::VarInt::from_u32(0), b"thank you");
     endpoint.wait_idle().await;
-    wire::decode_reply(&frame).map_err(|_| JoinError::BadAnswer("it is malformed; is it of another release?"))
+    wire::decode_reply(&frame).map_err(|_| JoinError::BadAnswer("it is malformed; check whether the cluster runs another version of mesh"))
 }
 
 fn broken(error: std::io::Error) -> JoinError {
     JoinError::Broken(error.into())
 }
 
-/// A socket for the families of the addresses: an IPv6 one reaches IPv4 too, where the system has IPv6 at all.
+/// Opens a socket for the addresses' IP families. An IPv6 socket also reaches IPv4. Falls back to IPv4 if the system
+/// has no IPv6.
 fn client_endpoint(addresses: &[SocketAddr]) -> std::io::Result<quinn::Endpoint> {
     let v4 = || quinn::Endpoint::client((Ipv4Addr::UNSPECIFIED, 0).into());
     match addresses.iter().all(SocketAddr::is_ipv4) {
@@ -193,17 +197,17 @@ fn client_endpoint(addresses: &[SocketAddr]) -> std::io::Result<quinn::Endpoint>
     }
 }
 
-/// The answer must be for our key, under the authority that the token pins.
+/// Verifies that the response certifies our key under the CA that the token pins.
 fn checked(identity: &Identity, token: &Token, answer: JoinAnswer) -> Result<JoinAnswer, JoinError> {
     let authority = key::of_certificate(&answer.authority).map(|key| CaHash::of(&key));
     if authority != Some(token.ca) {
-        return Err(JoinError::BadAnswer("its authority is not the token's"));
+        return Err(JoinError::BadAnswer("its CA does not match the token"));
     }
     if key::of_certificate(&answer.certificate) != Some(identity.fingerprint()) {
         return Err(JoinError::BadAnswer("its certificate is for another key"));
     }
     if !is_signed_by(&answer.certificate, &answer.authority) {
-        return Err(JoinError::BadAnswer("its certificate is not signed by its authority"));
+        return Err(JoinError::BadAnswer("its certificate is not signed by its CA"));
     }
     Ok(answer)
 }

@@ -1,6 +1,7 @@
-//! Public keys by their hash, and the key pairs of nodes and authorities.
+//! Key fingerprints, and the key pairs of nodes and CAs.
 //!
-//! A fingerprint is SHA-256 over the key's SubjectPublicKeyInfo (RFC 7469 §2.4), so it survives a reissued certificate.
+//! A fingerprint is the SHA-256 of the key's SubjectPublicKeyInfo (RFC 7469 §2.4), so it does not change when a
+//! certificate is reissued.
 
 use std::fmt;
 
@@ -11,22 +12,22 @@ use x509_parser::{parse_x509_certificate, prelude::X509Certificate};
 
 pub use membership::KeyFingerprint;
 
-/// Of a SubjectPublicKeyInfo in DER.
+/// Returns the fingerprint of a DER SubjectPublicKeyInfo.
 pub fn of_spki(spki: &[u8]) -> KeyFingerprint {
     KeyFingerprint(sha256(&[spki]))
 }
 
-/// Of the key that a certificate in DER binds; `None` where it is no certificate.
+/// Returns the fingerprint of a DER certificate's key, or `None` if the certificate is malformed.
 pub fn of_certificate(der: &[u8]) -> Option<KeyFingerprint> {
     Some(of_spki(parse_certificate(der)?.public_key().raw))
 }
 
-/// When a certificate in DER ends, in Unix seconds; `None` where it is no certificate.
+/// Returns a DER certificate's expiry time in Unix seconds, or `None` if the certificate is malformed.
 pub fn end_of_certificate(der: &[u8]) -> Option<i64> {
     Some(parse_certificate(der)?.validity().not_after.timestamp())
 }
 
-/// A certificate and nothing behind it.
+/// Parses a certificate and rejects trailing bytes.
 pub(crate) fn parse_certificate(der: &[u8]) -> Option<X509Certificate<'_>> {
     match parse_x509_certificate(der) {
         Ok(([], certificate)) => Some(certificate),
@@ -34,19 +35,19 @@ pub(crate) fn parse_certificate(der: &[u8]) -> Option<X509Certificate<'_>> {
     }
 }
 
-/// SHA-256 over the parts, one after another.
+/// Returns the SHA-256 of the concatenated parts.
 pub fn sha256(parts: &[&[u8]]) -> [u8; 32] {
     let mut context = digest::Context::new(&digest::SHA256);
     parts.iter().for_each(|part| context.update(part));
     context.finish().as_ref().try_into().expect("SHA-256 gives 32 bytes")
 }
 
-/// Compares without telling by its duration where the difference is.
+/// Compares in constant time.
 pub(crate) fn same_bytes(a: &[u8; 32], b: &[u8; 32]) -> bool {
     std::hint::black_box(a.iter().zip(b).fold(0, |difference, (a, b)| difference | (a ^ b))) == 0
 }
 
-/// A P-256 key pair (what every Kubernetes client can verify); its `Debug` shows only the public half's hash.
+/// A P-256 key pair, which every Kubernetes client supports. `Debug` shows only the fingerprint.
 pub struct KeyPairP256(KeyPair);
 
 impl fmt::Debug for KeyPairP256 {
@@ -56,42 +57,42 @@ impl fmt::Debug for KeyPairP256 {
 }
 
 impl KeyPairP256 {
-    /// A new key from the operating system's randomness.
+    /// Generates a key with the operating system's random number generator.
     ///
     /// # Errors
-    /// [`KeyError`] where the system gives no randomness.
+    /// [`KeyError`] if no randomness is available.
     pub fn generate() -> Result<Self, KeyError> {
         Ok(Self(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?))
     }
 
-    /// Reads PKCS#8 in DER.
+    /// Parses PKCS#8 DER.
     ///
     /// # Errors
-    /// [`KeyError`] where it is not a P-256 key.
+    /// [`KeyError`] if it is not a P-256 key.
     pub fn from_pkcs8(der: &[u8]) -> Result<Self, KeyError> {
         let der = PrivatePkcs8KeyDer::from(der);
         Ok(Self(KeyPair::from_pkcs8_der_and_sign_algo(&der, &PKCS_ECDSA_P256_SHA256)?))
     }
 
-    /// Reads PKCS#8 in PEM.
+    /// Parses PKCS#8 PEM.
     ///
     /// # Errors
-    /// [`KeyError`] where it is not a P-256 key.
+    /// [`KeyError`] if it is not a P-256 key.
     pub fn from_pem(pem: &str) -> Result<Self, KeyError> {
         Ok(Self(KeyPair::from_pkcs8_pem_and_sign_algo(pem, &PKCS_ECDSA_P256_SHA256)?))
     }
 
-    /// PKCS#8 in DER: a secret.
+    /// Encodes the private key as PKCS#8 DER.
     pub fn to_pkcs8(&self) -> Vec<u8> {
         self.0.serialize_der()
     }
 
-    /// PKCS#8 in PEM: a secret.
+    /// Encodes the private key as PKCS#8 PEM.
     pub fn to_pem(&self) -> String {
         self.0.serialize_pem()
     }
 
-    /// Hash of the public half.
+    /// Returns the hash of the public key.
     pub fn fingerprint(&self) -> KeyFingerprint {
         of_spki(&self.0.subject_public_key_info())
     }
@@ -106,7 +107,7 @@ impl KeyPairP256 {
     }
 }
 
-/// A key could not be made or read.
+/// A key could not be generated or parsed.
 #[derive(Debug, thiserror::Error)]
 #[error("not a usable P-256 key in PKCS#8")]
 pub struct KeyError(#[source] Box<dyn std::error::Error + Send + Sync>);
@@ -122,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_survives_both_encodings_and_is_never_shown() {
+    fn key_round_trips_and_debug_hides_it() {
         let key = KeyPairP256::generate().unwrap();
         assert_eq!(KeyPairP256::from_pkcs8(&key.to_pkcs8()).unwrap().fingerprint(), key.fingerprint());
         assert_eq!(KeyPairP256::from_pem(&key.to_pem()).unwrap().fingerprint(), key.fingerprint());

@@ -1,7 +1,7 @@
-//! How nodes reach each other: identity, encrypted endpoints, who may call what, gossip, pass-through.
+//! Node-to-node networking: identity, encrypted endpoints, call authorization, gossip and TCP tunnelling.
 //!
-//! Everything between nodes is QUIC with mutual TLS. Other crates see only [`Channel`], [`Dial`] and [`Serve`],
-//! which a simulation implements as well; quinn and chitchat are named nowhere else.
+//! Connections between nodes use QUIC with mutual TLS. Other crates see only [`Channel`], [`Dial`] and [`Serve`], which
+//! the simulator also implements. No other crate refers to quinn or chitchat.
 
 mod accept;
 pub mod admit;

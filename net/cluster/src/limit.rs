@@ -1,4 +1,4 @@
-//! At most so many at a time for each key, so that one member cannot use up what all share.
+//! A concurrency limit per key, so that one member cannot exhaust a shared resource.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -6,14 +6,14 @@ use parking_lot::Mutex;
 
 use crate::KeyFingerprint;
 
-/// Counts what is in use by key; keys that use nothing take no room.
+/// Counts the permits in use per key. Keys without permits have no entry.
 #[derive(Debug)]
 pub(crate) struct PerKey {
     limit: usize,
     used: Mutex<HashMap<KeyFingerprint, usize>>,
 }
 
-/// One use, given back when dropped.
+/// A permit that is released on drop.
 #[derive(Debug)]
 pub(crate) struct Use {
     of: Arc<PerKey>,
@@ -25,7 +25,7 @@ impl PerKey {
         Arc::new(Self { limit, used: Mutex::default() })
     }
 
-    /// One more use, if the key has one left.
+    /// Acquires a permit, or returns `None` if the key is at its limit.
     pub(crate) fn take(self: &Arc<Self>, key: KeyFingerprint) -> Option<Use> {
         let mut used = self.used.lock();
         let count = used.entry(key).or_default();
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_key_has_its_own_limit_and_gets_back_what_it_returns() {
+    fn limits_each_key_and_releases_on_drop() {
         let limit = PerKey::new(2);
         let [a, b] = [1, 2].map(|byte| KeyFingerprint([byte; 32]));
         let first = limit.take(a).unwrap();
@@ -63,6 +63,6 @@ mod tests {
         let other = limit.take(b).unwrap();
         drop((first, other));
         assert!(limit.take(a).is_some());
-        assert_eq!(limit.used.lock().len(), 1, "a key that uses nothing takes no room");
+        assert_eq!(limit.used.lock().len(), 1, "an unused key has no entry");
     }
 }

@@ -1,7 +1,8 @@
-//! Who is a member: the pinned key, addresses and role of each node, fed from the replicated membership by its owner.
+//! The peer table: each member's pinned key, addresses and role, copied from the replicated membership. **Stable
+//! interface.**
 //!
-//! Readers take a snapshot without a lock. Removed ids and keys are refused for ever, whatever a later update says,
-//! and the key of an id never changes: a machine with a new key is a new node. **Fixed early.**
+//! Readers take lock-free snapshots. Removed IDs and keys are rejected permanently, regardless of later updates. The
+//! key of an ID never changes, so a machine with a new key is a new node.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,15 +20,15 @@ use crate::{Caller, KeyFingerprint, NodeId, Role};
 /// One member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
-    /// Its identity.
+    /// The node ID.
     pub id: NodeId,
-    /// The key that proves it.
+    /// The fingerprint of the node's key.
     pub key: KeyFingerprint,
-    /// Where its control endpoint listens (UDP), best first; one per family where dual stack.
+    /// The control endpoint's UDP addresses, in order of preference. A dual-stack node has one per IP family.
     pub addresses: Vec<SocketAddr>,
-    /// What it is to the quorum.
+    /// The node's role.
     pub role: Role,
-    /// Its Kubernetes Node name: a label, not an identity.
+    /// The Kubernetes Node name. It is not used for authentication.
     pub name: String,
 }
 
@@ -36,25 +37,25 @@ pub struct Peer {
 pub struct Removed {
     /// The retired id.
     pub id: NodeId,
-    /// Its key.
+    /// The retired key.
     pub key: KeyFingerprint,
 }
 
-/// An entry that an update held and the table refused. The rest of the update is in force.
+/// An entry that the table rejected. The rest of the update still applies.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// Its id or key was removed before.
-    #[error("node {0} is refused: it was removed from the cluster")]
+    /// The ID or key belongs to a removed member.
+    #[error("node {0} is rejected: it was removed from the cluster")]
     Removed(NodeId),
-    /// Another key under a known id.
-    #[error("node {0} is refused: its key differs from the one it joined with")]
+    /// A known ID has a different key.
+    #[error("node {0} is rejected: its key differs from the one it joined with")]
     KeyChanged(NodeId),
-    /// A key that is another node's.
-    #[error("node {0} is refused: its key is that of node {1}")]
+    /// The key belongs to another node.
+    #[error("node {0} is rejected: its key belongs to node {1}")]
     KeyTaken(NodeId, NodeId),
 }
 
-/// The members at one moment. The next shares with it what has not changed.
+/// An immutable snapshot of the members. Successive snapshots share unchanged entries.
 #[derive(Clone, Debug, Default)]
 pub struct Peers {
     members: OrdMap<NodeId, Arc<Peer>>,
@@ -65,32 +66,32 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// The member of this id.
+    /// Returns the member with this ID.
     pub fn get(&self, id: NodeId) -> Option<&Arc<Peer>> {
         self.members.get(&id)
     }
 
-    /// All members, by id.
+    /// Iterates over all members in ID order.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Peer>> {
         self.members.values()
     }
 
-    /// The same without a look at each.
+    /// Iterates over the members' IDs.
     pub fn ids(&self) -> impl Iterator<Item = NodeId> {
         self.members.keys().copied()
     }
 
-    /// Those that vote, by id.
+    /// Iterates over the voters in ID order.
     pub fn voters(&self) -> impl Iterator<Item = &Arc<Peer>> {
         self.voters.values()
     }
 
-    /// How many there are.
+    /// Returns the number of members.
     pub fn count(&self) -> usize {
         self.members.len()
     }
 
-    /// Who proves itself by this key.
+    /// Identifies the caller that authenticated with this key.
     pub fn caller(&self, key: &KeyFingerprint) -> Caller {
         match self.by_key.get(key).and_then(|id| self.members.get(id)) {
             Some(peer) => Caller::Member(peer.id, peer.role),
@@ -118,7 +119,7 @@ impl Peers {
         })
     }
 
-    /// The members after an update.
+    /// Returns the snapshot after a full update.
     fn next(&self, members: Vec<Peer>, removed: &[Removed]) -> (Self, Vec<Refused>) {
         let next = Self {
             removed_ids: self.removed_ids.iter().copied().chain(removed.iter().map(|gone| gone.id)).collect(),
@@ -144,7 +145,7 @@ impl Peers {
         }
         let known = self.get(peer.id).or_else(|| before.get(peer.id)).cloned();
         match known.filter(|known| known.key != peer.key) {
-            // The old entry stays, so that the binding is not forgotten by being challenged.
+            // Keep the old entry, so that a conflicting update cannot erase the binding.
             Some(known) => {
                 let changed = Refused::KeyChanged(peer.id);
                 self.insert(known);
@@ -167,7 +168,7 @@ impl Peers {
     }
 }
 
-/// The members as they are now. Shared by everything that judges a peer.
+/// The current members, shared by everything that authorizes a peer.
 #[derive(Debug)]
 pub struct PeerTable {
     peers: ArcSwap<Peers>,
@@ -181,23 +182,25 @@ impl Default for PeerTable {
 }
 
 impl PeerTable {
-    /// An empty table: everybody is a stranger.
+    /// Creates a table with no members.
     pub fn new() -> Arc<Self> {
         Arc::default()
     }
 
-    /// The members now; a snapshot.
+    /// Returns a snapshot of the members.
     pub fn load(&self) -> Arc<Peers> {
         self.peers.load_full()
     }
 
-    /// Puts the whole membership in force, at once for every connection. Removals add up over all calls.
-    /// One owner calls this. Returns the entries refused; an id whose key differs keeps its old entry.
+    /// Replaces the whole membership, with immediate effect on all connections. Removals accumulate across calls. Only
+    /// one task may update the table.
+    ///
+    /// Returns the rejected entries. An ID whose key differs keeps its old entry.
     pub fn replace(&self, members: Vec<Peer>, removed: &[Removed]) -> Vec<Refused> {
         self.put(self.peers.load().next(members, removed))
     }
 
-    /// The same for members that are new or changed; all others stay.
+    /// Like [`PeerTable::replace`], but only adds or updates the given members.
     pub fn amend(&self, changed: Vec<Peer>) -> Vec<Refused> {
         let before = self.load();
         self.put(Peers::clone(&before).with(changed, &before))
@@ -209,7 +212,7 @@ impl PeerTable {
         refused
     }
 
-    /// Tells of every update.
+    /// Signals every update.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
@@ -233,7 +236,7 @@ mod tests {
         Removed { id: NodeId(id), key: KeyFingerprint([key; 32]) }
     }
 
-    /// Applies the updates in turn; tells the last one's refusals and who is left.
+    /// Applies the updates in order, then checks the last one's rejections and the remaining members.
     fn check(updates: Vec<(Vec<Peer>, Vec<Removed>)>, refused: &[Refused], left: &[u64]) {
         let table = PeerTable::new();
         let mut last = Vec::new();
@@ -245,13 +248,13 @@ mod tests {
     }
 
     #[test]
-    fn an_update_is_the_whole_membership() {
+    fn replace_sets_whole_membership() {
         check(vec![(vec![peer(1, 1), peer(2, 2)], vec![])], &[], &[1, 2]);
         check(vec![(vec![peer(1, 1), peer(2, 2)], vec![]), (vec![peer(2, 2)], vec![])], &[], &[2]);
     }
 
     #[test]
-    fn an_amendment_is_judged_like_any_update() {
+    fn amend_is_validated_like_replace() {
         let table = PeerTable::new();
         table.replace(vec![peer(1, 1), peer(2, 2)], &[removed(3, 3)]);
         let voter = Peer { role: Role::Voter, ..peer(1, 1) };
@@ -276,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_removed_never_comes_back() {
+    fn removed_members_never_return() {
         let gone = Refused::Removed(NodeId(1));
         check(vec![(vec![], vec![removed(1, 1)]), (vec![peer(1, 1)], vec![])], std::slice::from_ref(&gone), &[]);
         check(vec![(vec![], vec![removed(1, 1)]), (vec![peer(1, 9)], vec![])], &[gone], &[]);
@@ -285,13 +288,13 @@ mod tests {
     }
 
     #[test]
-    fn an_id_keeps_its_key_and_a_key_its_id() {
+    fn id_and_key_binding_is_permanent() {
         check(vec![(vec![peer(1, 1)], vec![]), (vec![peer(1, 2)], vec![])], &[Refused::KeyChanged(NodeId(1))], &[1]);
         check(vec![(vec![peer(1, 1), peer(2, 1)], vec![])], &[Refused::KeyTaken(NodeId(2), NodeId(1))], &[1]);
     }
 
     #[test]
-    fn a_caller_is_known_by_its_key_in_its_present_role() {
+    fn identifies_caller_by_key_with_current_role() {
         let table = PeerTable::new();
         let changes = table.changes();
         table.replace(vec![peer(1, 1)], &[]);

@@ -1,7 +1,7 @@
-//! TCP pass-through: a node that is no voter pipes its API clients' bytes to one.
+//! TCP passthrough: a non-voter forwards its API clients' connections to a voter.
 //!
-//! TLS ends at the voter, so the node in between sees no token and can assert no user. A voter is changed only before
-//! the client's first byte is sent: it answers a new stream with one byte, and only then do bytes flow.
+//! TLS terminates at the voter, so the forwarding node sees no tokens and cannot impersonate a user. The voter
+//! acknowledges a new stream with one byte before any data flows. Failover to another voter happens only before that.
 
 use std::{
     collections::BTreeSet,
@@ -30,25 +30,25 @@ use crate::{Caller, Channel, Dial, Method, NodeId, PeerTable, Protocol, Serve};
 /// The one method of [`Protocol::Pipe`].
 const PIPE: Method = Method(0);
 
-/// What a voter answers a new stream with: it is served, bytes may flow.
+/// The byte with which a voter acknowledges a new stream.
 const READY: u8 = 1;
 
-/// A voter that does not answer within so long is passed over.
+/// A voter that does not respond within this time is skipped.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// TCP connections piped at once by one node: clients on a node's pods and its neighbours. More wait in the backlog.
+/// Maximum connections that one node forwards, for its pods and nearby clients. Others wait in the listen backlog.
 const PIPES: usize = 1024;
 
-/// Connections of all other nodes that one voter serves at once.
+/// Maximum forwarded connections that one voter serves.
 const SERVED: usize = 8192;
 
-/// Bytes held per direction of a pipe.
+/// Buffer size per direction of a pipe.
 const BUFFER: usize = 16 << 10;
 
-/// Pause after the system could not accept (out of descriptors, say).
+/// Delay after `accept` fails, for example when out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The accepting node's side.
+/// Accepts API connections and forwards them to a voter.
 pub struct PipeListener {
     dial: Arc<dyn Dial>,
     peers: Arc<PeerTable>,
@@ -63,12 +63,12 @@ impl fmt::Debug for PipeListener {
 }
 
 impl PipeListener {
-    /// Pipes to the voters of `peers`, those that are `live` first.
+    /// Forwards to the voters in `peers`, preferring those that are `live`.
     pub fn new(dial: Arc<dyn Dial>, peers: Arc<PeerTable>, live: watch::Receiver<BTreeSet<NodeId>>) -> Arc<Self> {
         Arc::new(Self { dial, peers, live, next: AtomicUsize::new(0) })
     }
 
-    /// Accepts and pipes until dropped, which ends the pipes too.
+    /// Accepts and forwards connections. Dropping the future closes them all.
     pub async fn run(self: Arc<Self>, listener: TcpListener) {
         let slots = Arc::new(Semaphore::new(PIPES));
         let mut pipes = JoinSet::new();
@@ -84,31 +84,31 @@ impl PipeListener {
                     });
                 }
                 Err(error) => {
-                    warn!(%error, "connection not accepted, next try in {ACCEPT_PAUSE:?}");
+                    warn!(%error, "cannot accept a connection, retrying in {ACCEPT_PAUSE:?}");
                     sleep(ACCEPT_PAUSE).await;
                 }
             }
         }
     }
 
-    /// Pipes one connection to its end.
+    /// Forwards one connection until it closes.
     pub async fn pipe(self: Arc<Self>, mut client: TcpStream) {
         let _ = client.set_nodelay(true);
         let Some(mut voter) = self.connect().await else {
-            return warn!("no voter takes this node's API connections");
+            return warn!("no voter accepts this node's API connections");
         };
         if let Err(error) = copy_bidirectional_with_sizes(&mut client, &mut voter, BUFFER, BUFFER).await {
-            debug!(%error, "pipe broke");
+            debug!(%error, "forwarded API connection failed");
         }
     }
 
-    /// The first voter that is ready.
+    /// Connects to the first voter that is ready.
     async fn connect(&self) -> Option<PipeStream> {
         for voter in self.voters() {
             match timeout(READY_TIMEOUT, self.connect_to(voter)).await {
                 Ok(Ok(stream)) => return Some(stream),
-                Ok(Err(error)) => debug!(%voter, %error, "voter passed over"),
-                Err(_) => debug!(%voter, "voter passed over: no answer within {READY_TIMEOUT:?}"),
+                Ok(Err(error)) => debug!(%voter, %error, "skipping voter"),
+                Err(_) => debug!(%voter, "skipping voter: no response within {READY_TIMEOUT:?}"),
             }
         }
         None
@@ -119,11 +119,11 @@ impl PipeListener {
         let mut stream = PipeStream::new(channel);
         match stream.read_u8().await? {
             READY => Ok(stream),
-            other => Err(io::Error::other(format!("answered {other} instead of {READY}"))),
+            other => Err(io::Error::other(format!("received {other}, expected {READY}"))),
         }
     }
 
-    /// Live voters before the others, each of both groups first in its turn.
+    /// Returns live voters first, then the others. Each group is rotated round-robin.
     fn voters(&self) -> Vec<NodeId> {
         let live = self.live.borrow().clone();
         let peers = self.peers.load();
@@ -139,7 +139,7 @@ impl PipeListener {
     }
 }
 
-/// The bytes of one piped connection, as the voter's TLS acceptor reads and writes them.
+/// The byte stream of one forwarded connection, for the voter's TLS acceptor.
 pub struct PipeStream(Join<Box<dyn AsyncRead + Send + Sync + Unpin>, Box<dyn AsyncWrite + Send + Sync + Unpin>>);
 
 impl fmt::Debug for PipeStream {
@@ -175,14 +175,14 @@ impl AsyncWrite for PipeStream {
     }
 }
 
-/// Takes the raw connections that other nodes pipe to this voter: its API server's TLS acceptor.
+/// Accepts the connections that other nodes forward to this voter. The API server's TLS acceptor implements it.
 pub trait AcceptStream: Send + Sync + 'static {
-    /// Whether it takes new connections. If not, the other side tries the next voter.
+    /// Returns whether new connections are accepted. If not, the other side tries the next voter.
     fn is_open(&self) -> bool {
         true
     }
 
-    /// Serves one connection to its end. `from` piped it and says nothing about its user.
+    /// Serves one connection until it closes. `from` is the forwarding node and says nothing about the user.
     fn accept(&self, from: NodeId, stream: PipeStream) -> BoxFuture<'static, ()>;
 }
 
@@ -209,7 +209,7 @@ impl Serve for PipeServer {
     fn serve(self: Arc<Self>, caller: Caller, _: Method, channel: Channel) -> BoxFuture<'static, ()> {
         async move {
             let Caller::Member(from, _) = caller else { return };
-            // Full: the stream ends without the answer, and the other side tries the next voter.
+            // At the limit, close the stream without acknowledging it. The other side tries the next voter.
             let Ok(_slot) = self.slots.try_acquire() else { return };
             if !self.acceptor.is_open() {
                 return;

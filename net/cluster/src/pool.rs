@@ -1,4 +1,5 @@
-//! Connections to members, one per member and protocol, dialed once for all who wait and again once broken.
+//! The pool of connections to members, one per member and protocol. Concurrent callers share one dial, and a broken
+//! connection is redialed.
 
 use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -23,16 +24,16 @@ use crate::{
     transport,
 };
 
-/// The next address is tried beside the first after so long (RFC 8305 calls it the connection attempt delay).
+/// Delay before the next address is tried in parallel (the connection attempt delay of RFC 8305).
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(150);
 
-/// One address answers within so long, or is given up. A live peer in reach needs one round trip.
+/// Connect timeout per address. A reachable peer needs one round trip.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Most addresses that one dial tries, however often the hints change meanwhile.
+/// Maximum addresses that one dial tries, however often the hints change meanwhile.
 const ATTEMPTS_MAX: usize = 16;
 
-/// Shortest time between two verifications of one member's addresses, which the member chooses freely.
+/// Minimum interval between verifications of one member's addresses, which the member chooses freely.
 const VERIFY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A peer that grants no stream for so long is treated as unreachable.
@@ -44,11 +45,11 @@ type Dialing = Shared<BoxFuture<'static, Result<Dialed, DialError>>>;
 #[derive(Clone)]
 struct Dialed {
     connection: Connection,
-    /// For what is said beside it.
+    /// Encrypts the heartbeats sent alongside the connection.
     pulses: Option<Arc<Sealer>>,
 }
 
-/// See the module.
+/// The outgoing connections of an endpoint.
 pub(crate) struct Pool {
     endpoint: quinn::Endpoint,
     socket: Arc<dyn AsyncUdpSocket>,
@@ -59,16 +60,16 @@ pub(crate) struct Pool {
     verified: Mutex<HashMap<NodeId, Instant>>,
     /// At most one entry per member and protocol; entries of former members are swept.
     slots: Mutex<HashMap<(NodeId, Protocol), Dialing>>,
-    /// The member that told this node that it was removed.
+    /// The member that reported this node's removal.
     dismissed: Arc<watch::Sender<Option<NodeId>>>,
-    /// Who was handed this node's vote.
+    /// The member that took over this node's vote.
     heir: Arc<Mutex<Option<NodeId>>>,
-    /// Bytes of connections that have ended, both ways.
+    /// Bytes sent and received on closed connections.
     ended: Arc<Mutex<Traffic>>,
     spared: Spared,
 }
 
-/// Bytes on the wire by purpose.
+/// Bytes on the wire by protocol.
 pub type Traffic = HashMap<Protocol, u64>;
 
 impl Pool {
@@ -83,7 +84,8 @@ impl Pool {
         Self { endpoint, socket, table, hints, credentials, verified, slots, dismissed, heir, ended, spared }
     }
 
-    /// Bytes of the connections that this node opened, both ways: each connection is counted at one end.
+    /// Returns the bytes sent and received on connections that this node opened. Each connection is thus counted at one
+    /// end only.
     pub(crate) fn traffic(&self) -> Traffic {
         let mut traffic = self.ended.lock().clone();
         for ((_, protocol), slot) in self.slots.lock().iter().filter(|(_, slot)| is_useful(slot)) {
@@ -94,7 +96,7 @@ impl Pool {
         traffic
     }
 
-    /// Opens a stream and announces the method.
+    /// Opens a stream and sends the method.
     pub(crate) async fn open(&self, to: NodeId, protocol: Protocol, method: Method) -> Result<Channel, DialError> {
         let unreachable = |reason: String| DialError::Unreachable { node: to, reason };
         let connection = self.connection(to, protocol).await?;
@@ -105,11 +107,11 @@ impl Pool {
         });
         match opened.await {
             Ok(channel) => channel.map_err(unreachable),
-            Err(_) => Err(unreachable(format!("it granted no stream within {OPEN_TIMEOUT:?}"))),
+            Err(_) => Err(unreachable(format!("timed out opening a stream after {OPEN_TIMEOUT:?}"))),
         }
     }
 
-    /// Sends a sign of life beside a connection that stands; tells whether there is one.
+    /// Sends a heartbeat alongside an open connection. Returns whether there is one.
     pub(crate) fn pulse(&self, to: NodeId, protocol: Protocol, word: u64) -> bool {
         let slot = self.slots.lock().get(&(to, protocol)).filter(|slot| is_useful(slot)).cloned();
         let Some(Ok(Dialed { connection, pulses: Some(pulses) })) = slot.as_ref().and_then(Shared::peek) else {
@@ -121,21 +123,21 @@ impl Pool {
         let contents = &pulses.seal(word);
         let (destination, src_ip) = (connection.remote_address(), connection.local_ip());
         let transmit = Transmit { destination, ecn: None, contents, segment_size: None, src_ip };
-        let _ = self.socket.try_send(&transmit); // lost, as any datagram may be
+        let _ = self.socket.try_send(&transmit); // A failed send is like any lost datagram.
         true
     }
 
-    /// Who told this node that it was removed, once somebody did.
+    /// Watches for the member that reports this node's removal.
     pub(crate) fn dismissed(&self) -> watch::Receiver<Option<NodeId>> {
         self.dismissed.subscribe()
     }
 
-    /// This member votes from now on, though the table may never tell.
+    /// Treats this member as a voter, even if the peer table never says so.
     pub(crate) fn believe(&self, heir: NodeId) {
         *self.heir.lock() = Some(heir);
     }
 
-    /// Closes the connections to nodes that are members no more.
+    /// Closes the connections to former members.
     pub(crate) fn sweep(&self) {
         let peers = self.table.load();
         self.slots.lock().retain(|(node, _), slot| {
@@ -205,7 +207,7 @@ impl Pool {
         }
     }
 
-    /// Starts a dial that goes on though its first caller gives up: others may wait for it.
+    /// Starts a dial that continues even if its first caller is cancelled, because others may be waiting for it.
     fn dial(&self, peer: Arc<Peer>, protocol: Protocol) -> Dialing {
         let expect = Expect::Key(peer.key);
         let config = client_config(self.credentials.clone(), protocol, expect);
@@ -221,7 +223,7 @@ impl Pool {
                 let end = closed.closed().await;
                 *ended.lock().entry(protocol).or_default() += bytes(&closed);
                 let role = table.load().get(id).map_or(peer.role, |peer| peer.role);
-                // Only voters are believed: a worker that was broken into must not be able to stop others.
+                // Trust only voters, so that a compromised worker cannot stop other nodes.
                 if is_dismissal(&end) && (role == Role::Voter || *heir.lock() == Some(id)) {
                     dismissed.send_replace(Some(id));
                 }
@@ -235,18 +237,18 @@ impl Pool {
     }
 }
 
-/// What a connection carried, both ways.
+/// Returns the bytes sent and received on a connection.
 fn bytes(connection: &Connection) -> u64 {
     let stats = connection.stats();
     stats.udp_tx.bytes + stats.udp_rx.bytes
 }
 
-/// Whether the peer says that this node was removed.
+/// Returns whether the peer closed the connection because this node was removed.
 fn is_dismissal(end: &quinn::ConnectionError) -> bool {
     matches!(end, quinn::ConnectionError::ApplicationClosed(close) if close.error_code == code::REMOVED)
 }
 
-/// Whether a slot is still dialing, or holds a connection that stands.
+/// Returns whether a slot is still dialing or holds an open connection.
 fn is_useful(slot: &Dialing) -> bool {
     match slot.peek() {
         None => true,
@@ -255,7 +257,7 @@ fn is_useful(slot: &Dialing) -> bool {
     }
 }
 
-/// The QUIC side of one dial.
+/// Builds the QUIC configuration for one dial.
 pub(crate) fn client_config(
     credentials: Arc<Credentials>,
     protocol: Protocol,
@@ -310,7 +312,7 @@ async fn connect_member(
     }
 }
 
-/// Tries the addresses in their order, each a little after the one before; the first to answer wins.
+/// Tries the addresses in order with staggered starts. The first to respond wins.
 pub async fn connect_any(
     endpoint: &quinn::Endpoint,
     config: &quinn::ClientConfig,
@@ -343,6 +345,6 @@ async fn connect(
         endpoint.connect_with(config.clone(), address, tls::SERVER_NAME).map_err(|error| error.to_string())?;
     match timeout(CONNECT_TIMEOUT, connecting).await {
         Ok(connected) => connected.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("no answer within {CONNECT_TIMEOUT:?}")),
+        Err(_) => Err(format!("no response within {CONNECT_TIMEOUT:?}")),
     }
 }

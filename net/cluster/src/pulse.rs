@@ -1,7 +1,10 @@
-//! Signs of life between members: a few bytes sealed under a key that a QUIC connection exports, which nobody acknowledges: one packet,
-//! where a frame on a stream and its answer take three or four. Main types: [`Sealer`] and [`Openers`]. Why so: ADR 084.
+//! Heartbeat datagrams between members. See ADR 084 for the rationale.
 //!
-//! Only who dialed a connection sends them beside it: the peer that he proved to be says them.
+//! A heartbeat is a few unacknowledged bytes, encrypted with a key that a QUIC connection exports. It takes one packet,
+//! whereas a stream frame and its response take three or four.
+//!
+//! Only the side that dialed a connection sends heartbeats alongside it. They are attributed to the peer that the
+//! connection authenticated.
 
 use std::{
     collections::HashMap,
@@ -20,26 +23,27 @@ use crate::{
     cipher::{HEADER, Header, Key, Kind, OVERHEAD},
 };
 
-/// What exported secrets are for. Another layout or cipher gets another label.
+/// The TLS exporter label. A different layout or cipher must use a different label.
 const LABEL: &[u8] = b"EXPORTER-mesh-pulse-1";
 
-/// A word within what is around it.
+/// Datagram size: the payload plus header and tag.
 const LENGTH: usize = OVERHEAD + size_of::<u64>();
 
-/// A pulse that stands for another does so for so long: a leader's come oftener.
+/// How long one heartbeat suppresses the one that it implies. A leader sends heartbeats more often than this.
 const STANDS: Duration = Duration::from_millis(300);
 
-/// Whose pulses those of a protocol make needless: who shows that he leads shows that he lives.
+/// Returns the protocol whose heartbeat is implied by one of `protocol`. A Raft leader's heartbeat also proves liveness
+/// to gossip.
 pub(crate) fn stands_for(protocol: Protocol) -> Option<Protocol> {
     (protocol == Protocol::Raft).then_some(Protocol::Gossip)
 }
 
-/// Pulses that were sent, and stand for others.
+/// Tracks which heartbeats are redundant because another one implied them.
 #[derive(Debug, Default)]
 pub(crate) struct Spared(Mutex<HashMap<(NodeId, Protocol), Instant>>);
 
 impl Spared {
-    /// Whether this one has to be sent, as it then is.
+    /// Returns whether this heartbeat must be sent, and records that it was.
     pub(crate) fn is_due(&self, to: NodeId, protocol: Protocol, now: Instant) -> bool {
         let mut spared = self.0.lock();
         spared.retain(|_, until| now < *until);
@@ -48,14 +52,14 @@ impl Spared {
     }
 }
 
-/// The key of a connection, and the id by which the other end finds it.
+/// Derives a connection's key ID and key.
 fn exported(connection: &Connection) -> Option<(u32, Key)> {
     let mut id = [0; 4];
     connection.export_keying_material(&mut id[1..], LABEL, b"id").ok()?;
     Some((u32::from_be_bytes(id), Key::export(connection, LABEL, b"key")?))
 }
 
-/// Seals what is said beside a connection that this node dialed.
+/// Encrypts heartbeats for a connection that this node dialed.
 #[derive(Debug)]
 pub(crate) struct Sealer {
     id: u32,
@@ -64,13 +68,13 @@ pub(crate) struct Sealer {
 }
 
 impl Sealer {
-    /// Beside this connection.
+    /// Derives the sealer for a connection.
     pub(crate) fn of(connection: &Connection) -> Option<Self> {
         let (id, key) = exported(connection)?;
         Some(Self { id, key, sent: AtomicU64::new(0) })
     }
 
-    /// A datagram that says this.
+    /// Builds a heartbeat datagram.
     pub(crate) fn seal(&self, word: u64) -> [u8; LENGTH] {
         let counter = self.sent.fetch_add(1, Ordering::Relaxed) + 1;
         let mut datagram = [0; LENGTH];
@@ -80,21 +84,21 @@ impl Sealer {
     }
 }
 
-/// Who says what beside a connection.
+/// A received heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Heard {
-    /// The key that the peer proved.
+    /// The sender's authenticated key.
     pub(crate) from: KeyFingerprint,
-    /// The connection's.
+    /// The connection's protocol.
     pub(crate) protocol: Protocol,
-    /// What it says.
+    /// A protocol-specific value.
     pub(crate) word: u64,
 }
 
 #[derive(Debug)]
 struct Opener {
     key: Key,
-    /// Counter of the newest that came: older ones are late, or sent again by somebody else.
+    /// The highest counter received. Lower ones are late or replayed.
     newest: AtomicU64,
     from: KeyFingerprint,
     protocol: Protocol,
@@ -109,11 +113,11 @@ impl Opener {
     }
 }
 
-/// Opens what peers say beside connections that they dialed. Two of these may have one id.
+/// Decrypts heartbeats for the connections that peers dialed. Key IDs may collide.
 #[derive(Debug, Default)]
 pub(crate) struct Openers(Mutex<HashMap<u32, Vec<Arc<Opener>>>>);
 
-/// Ends with a connection.
+/// Unregisters an opener when dropped.
 pub(crate) struct Opened(Arc<Openers>, u32, Arc<Opener>);
 
 impl Drop for Opened {
@@ -130,7 +134,7 @@ impl Drop for Opened {
 }
 
 impl Openers {
-    /// Opens what comes beside this connection, until the result is dropped.
+    /// Accepts heartbeats for this connection until the returned guard is dropped.
     pub(crate) fn add(
         self: &Arc<Self>,
         connection: &Connection,
@@ -143,7 +147,7 @@ impl Openers {
         Some(Opened(self.clone(), id, opener))
     }
 
-    /// What a datagram says that is none of QUIC's; nothing where no peer sealed it, or it came before.
+    /// Decrypts a non-QUIC datagram. Returns `None` if it is not authentic or is a replay.
     pub(crate) fn open(&self, datagram: &[u8]) -> Option<Heard> {
         let datagram: [u8; LENGTH] = datagram.try_into().ok()?;
         let header = Header::read(&datagram).filter(|header| header.kind == Kind::Pulse)?;
@@ -159,7 +163,7 @@ mod tests {
     const SECRET: [u8; 28] = [3; 28];
 
     #[test]
-    fn a_leaders_pulse_spares_that_of_gossip_for_a_moment() {
+    fn leader_heartbeat_briefly_suppresses_gossip_heartbeat() {
         use Protocol::{Gossip, Raft};
         let (spared, start) = (Spared::default(), Instant::now());
         let rows = [
@@ -181,9 +185,9 @@ mod tests {
     }
 
     #[test]
-    fn each_word_is_heard_once_and_no_older_one_after_it() {
+    fn rejects_replayed_and_reordered_heartbeats() {
         let sealer = Sealer { id: 7, key: Key::new(&SECRET).expect("a key"), sent: AtomicU64::new(0) };
-        // Two connections may have one id.
+        // Two connections may share a key ID.
         let openers = Openers(Mutex::new(HashMap::from([(7, vec![opener(9), opener(3)])])));
         let [first, second, third] = [70, 80, 90].map(|word| sealer.seal(word));
         let heard = |word| Some(Heard { from: KeyFingerprint([3; 32]), protocol: Protocol::Raft, word });

@@ -1,7 +1,8 @@
-//! Seals secrets for the store and the disk under a 32-byte key. **Fixed early**: the envelope is stored.
+//! Encrypts secrets for the store and the disk with a 32-byte key. **Stable format**: envelopes are persisted.
 //!
-//! Envelope: version (1 byte, 1), nonce (12 bytes), AES-256-GCM ciphertext and tag (NIST SP 800-38D). The context
-//! names what is sealed and where it lies; opening under another context fails, so sealed bytes cannot be swapped.
+//! An envelope is the version (1 byte, value 1), a nonce (12 bytes), and the AES-256-GCM ciphertext and tag (NIST SP
+//! 800-38D). The context names the secret and its location. Decryption fails with any other context, so ciphertexts
+//! cannot be swapped.
 
 use std::fmt;
 
@@ -11,10 +12,10 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 /// First byte of every envelope.
 const VERSION: u8 = 1;
 
-/// A key that seals: the cluster key, or a node's own. Never shown by `Debug`. While it is replaced, its successor comes along
-/// and opens too.
+/// An encryption key: the cluster key or a node's own key. `Debug` never shows it. During rotation it also holds its
+/// successor, which is used only to decrypt.
 ///
-/// Random nonces allow about 2^32 seals under one key; secrets are sealed when they change, not per request.
+/// Random nonces allow about 2^32 encryptions per key. Secrets are encrypted when they change, not per request.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SealKey {
     key: [u8; 32],
@@ -27,58 +28,58 @@ impl fmt::Debug for SealKey {
     }
 }
 
-/// Why an envelope stays shut.
+/// An error from decrypting an envelope.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// Written by a newer binary, or not an envelope.
-    #[error("sealed {context:?} has the unknown format {version}: written by a newer mesh, or damaged")]
+    /// The data was written by a newer version or is not an envelope.
+    #[error("encrypted {context:?} has the unknown format {version}: it was written by a newer mesh, or is damaged")]
     Version {
-        /// What was to be opened.
+        /// The context passed to `open`.
         context: String,
-        /// Its first byte.
+        /// The envelope's first byte.
         version: u8,
     },
-    /// Too short, changed, sealed under another key, or for another context.
-    #[error("sealed {0:?} cannot be opened: damaged, or sealed under another key")]
+    /// The envelope is truncated or modified, or has another key or context.
+    #[error("cannot decrypt {0:?}: it is damaged, or was encrypted with another key")]
     Damaged(String),
 }
 
 impl SealKey {
-    /// A key from elsewhere.
+    /// Creates a key from raw bytes.
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         Self { key: bytes, successor: None }
     }
 
-    /// A new random key.
+    /// Generates a random key.
     pub fn random(rng: &mut (impl CryptoRng + ?Sized)) -> Self {
         let mut bytes = [0; 32];
         rng.fill_bytes(&mut bytes);
         Self::from_bytes(bytes)
     }
 
-    /// The key itself: a secret, for its file (0600) or its way to a voter.
+    /// Returns the secret key bytes, for the key file (mode 0600) or for sending to a voter.
     pub fn to_bytes(&self) -> [u8; 32] {
         self.key
     }
 
-    /// With a successor, which opens what this key does not, and seals nothing yet.
+    /// Returns this key with a successor, which is tried for decryption but not yet used for encryption.
     #[must_use]
     pub fn succeeded_by(&self, successor: Option<[u8; 32]>) -> Self {
         Self { key: self.key, successor }
     }
 
-    /// The successor, alone.
+    /// Returns the successor as a key of its own.
     pub fn successor(&self) -> Option<Self> {
         self.successor.map(Self::from_bytes)
     }
 
-    /// This key or its successor, alone: whichever opens this.
+    /// Returns whichever of this key and its successor decrypts `sealed`, as a key of its own.
     pub fn that_opens(&self, context: &str, sealed: &[u8]) -> Option<Self> {
         let alone = [Some(self.succeeded_by(None)), self.successor()];
         alone.into_iter().flatten().find(|key| key.open(context, sealed).is_ok())
     }
 
-    /// Seals bytes for one context.
+    /// Encrypts `secret`, bound to `context`.
     pub fn seal(&self, context: &str, secret: &[u8], rng: &mut (impl CryptoRng + ?Sized)) -> Vec<u8> {
         let mut nonce = [0; NONCE_LEN];
         rng.fill_bytes(&mut nonce);
@@ -89,10 +90,10 @@ impl SealKey {
         [&[VERSION], nonce.as_slice(), &body].concat()
     }
 
-    /// Opens what [`SealKey::seal`] made for the same context.
+    /// Decrypts the output of [`SealKey::seal`] for the same context.
     ///
     /// # Errors
-    /// [`OpenError`].
+    /// See [`OpenError`].
     pub fn open(&self, context: &str, sealed: &[u8]) -> Result<Vec<u8>, OpenError> {
         let opened = self.open_alone(context, sealed);
         match self.successor().filter(|_| opened.is_err()) {
@@ -127,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn opens_only_under_its_key_and_context() {
+    fn decrypts_only_with_same_key_and_context() {
         let mut rng = StdRng::seed_from_u64(1);
         let (key, other) = (SealKey::random(&mut rng), SealKey::random(&mut rng));
         let sealed = key.seal("ca/node", b"secret", &mut rng);
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_successor_opens_too_and_does_not_seal() {
+    fn successor_decrypts_but_does_not_encrypt() {
         let mut rng = StdRng::seed_from_u64(1);
         let (old, new) = (SealKey::random(&mut rng), SealKey::random(&mut rng));
         let both = old.succeeded_by(Some(new.to_bytes()));
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_byte_and_every_cut_is_noticed() {
+    fn detects_modification_and_truncation() {
         let mut rng = StdRng::seed_from_u64(1);
         let key = SealKey::random(&mut rng);
         let sealed = key.seal("x", b"secret", &mut rng);
@@ -157,12 +158,12 @@ mod tests {
             let mut changed = sealed.clone();
             changed[place] ^= 1;
             assert!(key.open("x", &changed).is_err(), "byte {place}");
-            assert!(key.open("x", &sealed[..place]).is_err(), "cut at {place}");
+            assert!(key.open("x", &sealed[..place]).is_err(), "truncated at {place}");
         }
     }
 
     #[test]
-    fn a_stored_envelope_is_read_for_ever() {
+    fn decrypts_stored_v1_envelope() {
         let key = SealKey::from_bytes([9; 32]);
         let sealed = key.seal("sample", b"hello", &mut StdRng::seed_from_u64(5));
         assert_eq!((sealed[0], sealed.len()), (1, 1 + 12 + 5 + 16));

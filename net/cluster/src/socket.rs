@@ -1,4 +1,4 @@
-//! Datagrams from elsewhere than a UDP socket: how a simulated network carries the real endpoint.
+//! An abstract datagram transport, which lets the real endpoint run on a simulated network.
 
 use std::{
     fmt::Debug,
@@ -14,29 +14,29 @@ use quinn::{
     udp::{RecvMeta, Transmit},
 };
 
-/// Carries datagrams, unreliably.
+/// An unreliable datagram transport.
 pub trait Datagrams: Send + Sync + Debug + 'static {
-    /// Sends one datagram or loses it; must not block.
+    /// Sends or drops one datagram. Must not block.
     ///
     /// # Errors
-    /// Where the network is gone for good.
+    /// Fails if the network is permanently gone.
     fn send(&self, datagram: &[u8], to: SocketAddr) -> io::Result<()>;
 
-    /// Receives one datagram into `buffer`; tells its length and sender, or wakes `context` later.
+    /// Polls for one datagram and returns its length and sender.
     fn poll_receive(&self, context: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<(usize, SocketAddr)>>;
 
-    /// Where peers reach this end.
+    /// Returns the address at which peers reach this end.
     ///
     /// # Errors
-    /// Where the network does not know.
+    /// Fails if the address is unknown.
     fn local_address(&self) -> io::Result<SocketAddr>;
 }
 
-/// Shows [`Datagrams`] as the socket that quinn wants.
+/// Adapts [`Datagrams`] to quinn's socket trait.
 #[derive(Debug)]
 pub(crate) struct Adapter(pub(crate) Arc<dyn Datagrams>);
 
-/// Sending never has to wait.
+/// Sending never blocks.
 #[derive(Debug)]
 struct AlwaysWritable;
 

@@ -1,4 +1,4 @@
-//! Nodes on loopback for this crate's tests: real sockets, real QUIC, one authority.
+//! Test nodes on loopback, with real sockets, real QUIC and one CA.
 
 use std::{
     net::SocketAddr,
@@ -15,19 +15,19 @@ use crate::{
     ca::{Ca, CaKind, Profile},
 };
 
-/// No event in these tests takes nearly so long, but for a loaded machine.
+/// A generous timeout, for a loaded machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Awaits under [`PATIENCE`].
+/// Awaits `event` with a generous timeout.
 pub(crate) async fn soon<T>(event: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, event).await.expect("the event comes in time")
+    timeout(PATIENCE, event).await.expect("timed out")
 }
 
 pub(crate) fn authority() -> Ca {
     Ca::create(CaKind::Node, "test", SystemTime::now()).unwrap()
 }
 
-/// A node's certificate, good for a year from `issued`.
+/// Issues a node certificate that is valid for a year from `issued`.
 pub(crate) fn certificate(ca: &Ca, identity: &Identity, issued: SystemTime) -> Vec<u8> {
     let profile = Profile::Node { cluster: "test".into(), id: identity.id(), name: "n".into() };
     let year = Duration::from_secs(365 * 24 * 3600);
@@ -42,13 +42,13 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// A node with a certificate that is good for a year.
+    /// Starts a node with a certificate that is valid for a year.
     pub(crate) fn start(ca: &Ca) -> Self {
         let identity = Arc::new(Identity::ephemeral(&mut rand::rng()).unwrap());
         Self::start_as(ca, identity, "127.0.0.1:0".parse().unwrap(), SystemTime::now())
     }
 
-    /// A node with this identity and address, its certificate issued at `issued` for a year.
+    /// Starts a node with this identity and address, and a certificate that is valid for a year from `issued`.
     pub(crate) fn start_as(ca: &Ca, identity: Arc<Identity>, address: SocketAddr, issued: SystemTime) -> Self {
         let certificate = certificate(ca, &identity, issued);
         let peers = PeerTable::new();
@@ -82,7 +82,7 @@ impl Node {
         Removed { id: self.id(), key: self.identity.fingerprint() }
     }
 
-    /// One frame there, one back.
+    /// Sends one frame and receives one.
     pub(crate) async fn call(&self, to: NodeId, protocol: Protocol, method: u16) -> Result<String, String> {
         let mut channel = self.endpoint.open(to, protocol, Method(method)).await.map_err(|error| error.to_string())?;
         let exchanged: Result<_, ChannelError> = async {
@@ -98,14 +98,14 @@ impl Node {
     }
 }
 
-/// Voters that know each other.
+/// Starts voters that have each other in their peer tables.
 pub(crate) fn voters(ca: &Ca, count: usize) -> Vec<Node> {
     let nodes: Vec<_> = (0..count).map(|_| Node::start(ca)).collect();
     introduce(&nodes.iter().collect::<Vec<_>>(), &[]);
     nodes
 }
 
-/// Puts all but the removed in every table, as voters.
+/// Adds all nodes except `removed` to every peer table, as voters.
 pub(crate) fn introduce(nodes: &[&Node], removed: &[Removed]) {
     for node in nodes {
         let members = nodes.iter().map(|peer| peer.peer(Role::Voter));
@@ -114,7 +114,7 @@ pub(crate) fn introduce(nodes: &[&Node], removed: &[Removed]) {
     }
 }
 
-/// Answers each frame with who sent it.
+/// Echoes each frame with its method and caller.
 pub(crate) struct Echo;
 
 impl Serve for Echo {

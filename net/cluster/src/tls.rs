@@ -1,7 +1,8 @@
-//! TLS 1.3 between nodes: the peer is its key, dates and names are not looked at (RFC 8446 §4.4.3 proves possession).
+//! TLS 1.3 between nodes. A peer is identified by its key, whose possession the handshake proves (RFC 8446 §4.4.3).
+//! Validity periods and names are not checked.
 //!
-//! A dialer expects one pinned key, or, when joining, an authority of one pinned key. A server lets every key finish
-//! the handshake and judges it afterwards by the peer table. No session is resumed: each connection is judged anew.
+//! A client expects one pinned key, or a pinned CA when joining. A server completes the handshake with any key and then
+//! authorizes it against the peer table. Session resumption is disabled, so every connection is authenticated.
 
 use std::{
     any::Any,
@@ -29,10 +30,10 @@ use rustls::{
 
 use crate::{KeyFingerprint, KeyPairP256, Protocol, ca::is_signed_by, key, token::CaHash};
 
-/// Sent as SNI, which TLS wants; no certificate is checked against it.
+/// Sent as the SNI because TLS needs one. No certificate is checked against it.
 pub(crate) const SERVER_NAME: &str = "node.mesh.internal";
 
-/// The protocols by their ALPN. A protocol's next version is one more row above its present one.
+/// The ALPN ID of each protocol. Add a protocol's next version above its current one.
 const ALPN: &[(Protocol, &[u8])] = &[
     (Protocol::Join, b"mesh/join/1"),
     (Protocol::Raft, b"mesh/raft/1"),
@@ -42,16 +43,16 @@ const ALPN: &[(Protocol, &[u8])] = &[
     (Protocol::Pods, b"mesh/pods/1"),
 ];
 
-/// What the control endpoint offers.
+/// The protocols of the control endpoint.
 pub(crate) const CONTROL: &[Protocol] =
     &[Protocol::Join, Protocol::Raft, Protocol::Rpc, Protocol::Gossip, Protocol::Pipe];
 
-/// What the pods' endpoint offers.
+/// The protocols of the overlay endpoint.
 pub const PODS: &[Protocol] = &[Protocol::Pods];
 
-/// No TLS configuration could be made.
+/// An error from building a TLS configuration.
 #[derive(Debug, thiserror::Error)]
-#[error("the node's certificate and key make no TLS configuration")]
+#[error("cannot build a TLS configuration from the node's certificate and key")]
 pub struct TlsError(#[source] Box<dyn std::error::Error + Send + Sync>);
 
 impl TlsError {
@@ -60,17 +61,17 @@ impl TlsError {
     }
 }
 
-/// What this node shows of itself; the chain may be replaced while connections stand.
+/// This node's certificate chain and key. They can be replaced while connections are open.
 #[derive(Debug)]
 pub struct Credentials(ArcSwap<CertifiedKey>);
 
 impl Credentials {
-    /// A chain in DER, leaf first, and the leaf's key.
+    /// Takes a DER chain, leaf first, and the leaf's key.
     pub fn new(chain: Vec<Vec<u8>>, key: &KeyPairP256) -> Result<Arc<Self>, TlsError> {
         Ok(Arc::new(Self(ArcSwap::from_pointee(certified(chain, key)?))))
     }
 
-    /// Shows another chain from the next handshake on.
+    /// Uses another chain for new handshakes.
     pub(crate) fn replace(&self, chain: Vec<Vec<u8>>, key: &KeyPairP256) -> Result<(), TlsError> {
         self.0.store(Arc::new(certified(chain, key)?));
         Ok(())
@@ -101,12 +102,12 @@ impl ResolvesClientCert for Credentials {
     }
 }
 
-/// Whom a dialer expects.
+/// The server identity that a client expects.
 #[derive(Clone, Debug)]
 pub enum Expect {
     /// The member with this key.
     Key(KeyFingerprint),
-    /// A node certified by the authority of this key hash; what was found instead is left in the cell.
+    /// A node certified by the CA with this key hash. The cell receives the hash that the server presented.
     Authority(CaHash, Arc<Mutex<Option<CaHash>>>),
 }
 
@@ -128,7 +129,7 @@ impl Expect {
 #[derive(Debug)]
 struct ServerCheck(Expect, Arc<CryptoProvider>);
 
-/// Lets every client that possesses its key finish the handshake.
+/// Accepts every client that proves possession of its key.
 #[derive(Debug)]
 struct ClientCheck(Arc<CryptoProvider>);
 
@@ -210,11 +211,11 @@ impl ClientCertVerifier for ClientCheck {
     }
 }
 
-/// What a dialer brings to one handshake.
+/// Builds the client configuration for one handshake.
 pub fn client(credentials: Arc<Credentials>, protocol: Protocol, expect: Expect) -> Result<QuicClientConfig, TlsError> {
     let mut provider = ring::default_provider();
     if protocol == Protocol::Pods {
-        // AES-256 would cost a fifth of the throughput. The server goes by our order.
+        // AES-256 would cost a fifth of the throughput. The server follows the client's preference.
         provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     }
     let provider = Arc::new(provider);
@@ -230,7 +231,7 @@ pub fn client(credentials: Arc<Credentials>, protocol: Protocol, expect: Expect)
     QuicClientConfig::try_from(config).map_err(TlsError::new)
 }
 
-/// What the accepting side brings to all handshakes, which are for one of these protocols.
+/// Builds the server configuration for the `offered` protocols.
 pub fn server(credentials: Arc<Credentials>, offered: &[Protocol]) -> Result<QuicServerConfig, TlsError> {
     let provider = Arc::new(ring::default_provider());
     let mut config = ServerConfig::builder_with_provider(provider.clone())
@@ -245,14 +246,14 @@ pub fn server(credentials: Arc<Credentials>, offered: &[Protocol]) -> Result<Qui
     QuicServerConfig::try_from(config).map_err(TlsError::new)
 }
 
-/// The protocol agreed upon in a finished handshake.
+/// Returns the protocol negotiated in a completed handshake.
 pub(crate) fn agreed_protocol(handshake: Option<Box<dyn Any>>) -> Option<Protocol> {
     let agreed = handshake?.downcast::<HandshakeData>().ok()?.protocol?;
     ALPN.iter().find(|(_, alpn)| *alpn == agreed).map(|(protocol, _)| *protocol)
 }
 
 impl Credentials {
-    /// Whether the authority that certified this node has certified the peer of a finished handshake, too.
+    /// Returns whether this node's CA also signed the peer's certificate.
     pub(crate) fn certify(&self, identity: Option<Box<dyn Any>>) -> bool {
         let chain = identity.and_then(|identity| identity.downcast::<Vec<CertificateDer<'static>>>().ok());
         let (own, leaf) = (self.0.load(), chain.as_ref().and_then(|chain| chain.first()));
@@ -260,7 +261,7 @@ impl Credentials {
     }
 }
 
-/// The key that the peer of a finished handshake proved to hold.
+/// Returns the peer's authenticated key after a completed handshake.
 pub fn proven_key(identity: Option<Box<dyn Any>>) -> Option<KeyFingerprint> {
     let chain = identity?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
     key::of_certificate(chain.first()?)

@@ -1,7 +1,7 @@
-//! Join tokens: `mesh1.<CA key hash>.<id>.<secret>`. **Fixed early**: people paste them.
+//! Join tokens: `mesh1.<CA key hash>.<id>.<secret>`. **Stable format**, because users copy and paste them.
 //!
-//! The hash pins the node CA before the secret is sent; only the secret's hash is ever stored. What a token may
-//! do and until when is kept by whoever stores the hash.
+//! The hash pins the node CA before the secret is sent. Only a hash of the secret is stored. The token's permissions
+//! and expiry are stored with that hash.
 
 use std::{fmt, str::FromStr};
 
@@ -13,65 +13,65 @@ use crate::{
     key::{KeyFingerprint, same_bytes, sha256},
 };
 
-/// First part of every token; another format gets another number.
+/// The first part of every token. A new format gets a new number.
 const PREFIX: &str = "mesh1";
 
-/// Longest text looked at, in bytes: a token has 68.
+/// Maximum input length in bytes. A token has 68.
 const TEXT_LIMIT: usize = 128;
 
-/// Hash of the CA's key, cut to 128 bits: finding a second key for it takes 2^128 tries, and the line stays short.
+/// The hash of the CA's key, truncated to 128 bits. A second preimage takes 2^128 attempts, and the token stays short.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CaHash([u8; 16]);
 
-/// Names a token in lists and in the store; no secret. 8 letters.
+/// A token's public 8-character ID, used in listings and in the store.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TokenId(pub [u8; 5]);
 
-/// What makes a token worth something: 128 random bits. Never shown by `Debug`.
+/// A token's secret of 128 random bits. `Debug` never shows it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenSecret([u8; 16]);
 
-/// What is stored of a token's secret.
+/// The stored hash of a token's secret.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TokenHash([u8; 32]);
 
-/// A whole token. `Display` is the secret line to paste; `Debug` is not.
+/// A join token. `Display` includes the secret, and `Debug` does not.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token {
-    /// Pins the cluster.
+    /// Pins the cluster's node CA.
     pub ca: CaHash,
-    /// Names the token.
+    /// The token's ID.
     pub id: TokenId,
-    /// Proves that its holder was invited.
+    /// Authorizes the holder to join.
     pub secret: TokenSecret,
 }
 
-/// Why a text is no token. None of these repeats the text, which may hold a secret.
+/// An error from parsing a token. The messages never repeat the input, which may contain a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// Longer than any token.
+    /// The input is too long.
     #[error("token is longer than {TEXT_LIMIT} characters: paste the line that `mesh token create` printed")]
     TooLong,
-    /// Does not start with `mesh1.`.
+    /// The input does not start with `mesh1.`.
     #[error("token does not start with \"mesh1.\": paste the line that `mesh token create` printed")]
     Prefix,
-    /// Not four parts.
+    /// The input does not have four parts.
     #[error("token has {0} parts joined by dots instead of 4: a piece is missing or doubled")]
     Parts(usize),
-    /// The named part has a wrong length or letter.
-    #[error("token is damaged in its {0}: it was cut or mistyped, paste it again")]
+    /// The named part has a wrong length or an invalid character.
+    #[error("token has an invalid {0}: it was truncated or mistyped, paste it again")]
     Part(&'static str),
 }
 
 impl CaHash {
-    /// Of the node CA's key.
+    /// Truncates the fingerprint of the node CA's key.
     pub fn of(key: &KeyFingerprint) -> Self {
-        Self(key.0[..16].try_into().expect("32 bytes hold 16"))
+        Self(key.0[..16].try_into().expect("a fingerprint has at least 16 bytes"))
     }
 }
 
 impl TokenId {
-    /// A new random id.
+    /// Generates a random ID.
     pub fn random(rng: &mut (impl CryptoRng + ?Sized)) -> Self {
         let mut id = [0; 5];
         rng.fill_bytes(&mut id);
@@ -80,13 +80,13 @@ impl TokenId {
 }
 
 impl TokenSecret {
-    /// The hash to store; bound to the id, so that a stored hash is of no use under another one.
+    /// Returns the hash to store. It covers the ID, so it is useless for another token.
     pub fn hash(&self, id: TokenId) -> TokenHash {
         TokenHash(sha256(&[b"mesh join token 1", &id.0, &self.0]))
     }
 }
 
-/// As it is stored: 64 hexadecimal digits.
+/// Formats the hash as it is stored: 64 hexadecimal digits.
 impl fmt::Display for TokenHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
@@ -94,14 +94,14 @@ impl fmt::Display for TokenHash {
 }
 
 impl TokenHash {
-    /// Whether this is the secret that was hashed; takes the same time for every wrong one.
+    /// Returns whether `secret` matches this hash. Runs in constant time.
     pub fn matches(&self, id: TokenId, secret: &TokenSecret) -> bool {
         same_bytes(&self.0, &secret.hash(id).0)
     }
 }
 
 impl Token {
-    /// A new token for the cluster whose node CA has this key.
+    /// Generates a token for the cluster whose node CA has this key.
     pub fn create(ca: &KeyFingerprint, rng: &mut (impl CryptoRng + ?Sized)) -> Self {
         let mut secret = [0; 16];
         rng.fill_bytes(&mut secret);
@@ -190,14 +190,14 @@ mod tests {
     }
 
     #[test]
-    fn a_token_reads_back_and_fits_a_line() {
+    fn token_round_trips_and_fits_a_line() {
         let text = token(1).to_string();
         assert_eq!(text.len(), 68);
         assert_eq!(text.parse(), Ok(token(1)));
     }
 
     #[test]
-    fn a_stored_token_is_read_for_ever() {
+    fn parses_stored_v1_token() {
         let text = "mesh1.a4dqobyha4dqobyha4dqobyha4.aebagbaf.aaaqeayeaudaocajbifqydiob4";
         let token: Token = text.parse().unwrap();
         assert_eq!(token.ca, CaHash([7; 16]));
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn says_what_is_wrong_with_a_token() {
+    fn reports_which_part_is_invalid() {
         let check = |text: &str, error| assert_eq!(text.parse::<Token>(), Err(error), "{text}");
         let good = token(1).to_string();
         check("", TokenError::Prefix);
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_right_secret_under_the_right_id_matches() {
+    fn hash_matches_only_same_secret_and_id() {
         let (a, b) = (token(1), token(2));
         let stored = a.secret.hash(a.id);
         assert!(stored.matches(a.id, &a.secret));
@@ -238,7 +238,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn garbage_is_refused_without_a_panic(text in ".{0,200}") {
+        fn rejects_garbage_without_panic(text in ".{0,200}") {
             let _ = text.parse::<Token>();
         }
     }

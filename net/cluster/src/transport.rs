@@ -1,4 +1,4 @@
-//! QUIC as the control endpoint uses it: timers, windows and the sockets beneath.
+//! QUIC settings for the control endpoint: timers, windows and sockets.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -8,50 +8,53 @@ use ring::hmac;
 
 use crate::{Identity, key::sha256};
 
-/// A peer that says nothing for so long is taken for gone. Of two ends the one with less counts.
+/// A connection is closed after this long without a packet. The shorter of the two ends' values applies.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Up to the process' next second ([`crate::driver`]) that is three, so two fit the idle timeout; one that is lost is sent again. Two members have
-/// up to ten connections, of which most carry nothing for long.
+/// Alignment to the one-second tick ([`crate::driver`]) makes this three seconds, so two fit in the idle timeout. A
+/// lost keep-alive is retransmitted. A pair of members has up to ten connections, most of them idle.
 const KEEP_ALIVE: Duration = Duration::from_millis(2200);
 
-/// First guess, which times the retransmission of a lost handshake; the default is for the open internet.
+/// The initial estimate, which determines when a lost handshake is retransmitted. The default is meant for the
+/// internet.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
 
-/// Streams that a peer may have open before it has been judged: one, which a joiner needs.
+/// Stream limit before a peer is authorized. A joining node needs one.
 const STREAMS_UNJUDGED: u32 = 1;
 
-/// Streams that a member may have open per connection: far above raft's few and the API connections one node pipes.
+/// Maximum streams per member connection. Far more than Raft and one node's forwarded API connections need.
 pub(crate) const STREAMS: u32 = 2048;
 
-/// Streams that it may have open at first. QUIC's library makes room for each that it grants, 250 KiB for the most, and each two members have
-/// several connections; so more are granted as they are used.
+/// A member's initial stream limit, which grows with use. Quinn allocates memory for each granted stream (250 KiB at
+/// the maximum), and each pair of members has several connections.
 pub(crate) const STREAMS_FIRST: u32 = 64;
 
-/// Unread bytes per stream; a frame of 16 MiB passes through it while it is read.
+/// Receive window per stream. A 16 MiB frame streams through it while it is read.
 const STREAM_WINDOW: u32 = 2 << 20;
 
-/// Unread bytes per connection: what one peer can make this node hold.
+/// Receive window per connection, which bounds the memory that one peer can use.
 pub(crate) const CONNECTION_WINDOW: u32 = 32 << 20;
 
-/// The same before it has been judged: a join request, twice over.
+/// Receive window before a peer is authorized: twice the maximum join request.
 const CONNECTION_WINDOW_UNJUDGED: u32 = 64 << 10;
 
-/// Bytes of a connection id: QUIC asks for at least 8 where they are random (RFC 9000 §5.1).
+/// Connection ID length in bytes. QUIC requires at least 8 for random IDs (RFC 9000 §5.1).
 const ID_LENGTH: usize = 8;
 
-/// Of the end that dials. It alone keeps the connection alive, and its peer opens no streams: that dials its own.
+/// Settings for the dialing side. Only this side sends keep-alives. The peer opens no streams, because it dials its own
+/// connection.
 pub(crate) fn dialing() -> Arc<TransportConfig> {
     config(0, CONNECTION_WINDOW, Some(KEEP_ALIVE))
 }
 
-/// Of the other end, until it has judged its peer.
+/// Settings for the accepting side until it has authorized the peer.
 pub(crate) fn accepting() -> Arc<TransportConfig> {
     config(STREAMS_UNJUDGED, CONNECTION_WINDOW_UNJUDGED, None)
 }
 
 fn config(peer_streams: u32, window: u32, keep_alive: Option<Duration>) -> Arc<TransportConfig> {
-    // What was read is acknowledged at once. Most exchanges are a packet or two, and a later acknowledgement would wake both ends once more.
+    // Acknowledge immediately. Most exchanges are one or two packets, and a delayed acknowledgement would wake both
+    // ends again.
     let mut acknowledgements = AckFrequencyConfig::default();
     acknowledgements.ack_eliciting_threshold(VarInt::from_u32(0));
     let mut config = TransportConfig::default();
@@ -68,19 +71,19 @@ fn config(peer_streams: u32, window: u32, keep_alive: Option<Duration>) -> Arc<T
     Arc::new(config)
 }
 
-/// Endpoint settings. The reset key is derived from the node's key, so that a restarted node can tell its peers
-/// at once that their old connections are gone (RFC 9000 §10.3), instead of leaving them to the idle timeout.
+/// Returns the endpoint settings. The stateless reset key is derived from the node's key, so a restarted node can reset
+/// its old connections immediately (RFC 9000 §10.3) instead of letting them time out.
 pub fn endpoint_config(identity: &Identity) -> quinn::EndpointConfig {
     let seed = sha256(&[b"mesh quic stateless reset 1", &identity.key().to_pkcs8()]);
     let mut config = quinn::EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, &seed)));
     config.cid_generator(|| Box::new(RandomIds));
-    // Peers are not told that they may clear the fixed bit: it tells their packets from sealed ones.
+    // Peers must keep the fixed bit set, because it distinguishes QUIC packets from our encrypted datagrams.
     config.grease_quic_bit(false);
     config
 }
 
-/// Random connection ids. The default ones carry a mark of the running process, and packets without it are dropped
-/// unanswered, those for its predecessor among them.
+/// Generates purely random connection IDs. Quinn's default IDs carry a per-process signature. Packets without it,
+/// including those for the previous process, are dropped without a reset.
 struct RandomIds;
 
 impl quinn::ConnectionIdGenerator for RandomIds {
@@ -97,7 +100,7 @@ impl quinn::ConnectionIdGenerator for RandomIds {
     }
 }
 
-/// Has the kernel keep so many bytes for a socket each way, as far as it allows.
+/// Sets a socket's send and receive buffer sizes, as far as the kernel allows.
 pub fn enlarge(socket: &std::net::UdpSocket, bytes: usize) -> nix::Result<()> {
     let forced = setsockopt(socket, sockopt::RcvBufForce, &bytes)
         .and_then(|()| setsockopt(socket, sockopt::SndBufForce, &bytes));
@@ -107,33 +110,33 @@ pub fn enlarge(socket: &std::net::UdpSocket, bytes: usize) -> nix::Result<()> {
     })
 }
 
-/// A UDP port could not be had.
+/// An error from binding a UDP port.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// Somebody else has it.
+    /// Another process has the port.
     #[error("{address}/udp is in use by another process: stop that, or choose another with {flag}")]
     InUse {
-        /// The address asked for.
+        /// The requested address.
         address: SocketAddr,
         /// The flag that sets it.
         flag: &'static str,
     },
-    /// The system refused otherwise.
+    /// Any other bind error.
     #[error("cannot listen on {address}/udp, which {flag} sets")]
     Io {
-        /// The address asked for.
+        /// The requested address.
         address: SocketAddr,
         /// The flag that sets it.
         flag: &'static str,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-/// Binds the control port, naming the flag that set it where that fails.
+/// Binds a UDP port. `flag` is the command-line flag to name in errors.
 ///
 /// # Errors
-/// [`BindError`].
+/// See [`BindError`].
 pub fn bind(address: SocketAddr, flag: &'static str) -> Result<std::net::UdpSocket, BindError> {
     std::net::UdpSocket::bind(address).map_err(|source| match source.kind() {
         io::ErrorKind::AddrInUse => BindError::InUse { address, flag },
@@ -146,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_in_use_is_told_with_its_address_and_flag() {
+    fn port_in_use_error_names_address_and_flag() {
         let first = bind("127.0.0.1:0".parse().unwrap(), "--listen").unwrap();
         let address = first.local_addr().unwrap();
         let error = bind(address, "--listen").unwrap_err().to_string();

@@ -1,7 +1,8 @@
-//! What crosses the wire when a node joins. **Fixed early**: versions are only ever added, samples are kept as tests.
+//! The messages of the join protocol. **Stable wire format**: versions are only added, and tests keep a sample of each.
 //!
-//! A frame is one bincode value of an enum whose variants are the versions, so an unknown version is told from
-//! garbage by its first byte. The connection's ALPN names the exchange's version; [`WireRange`] that of all else.
+//! A frame is one bincode-encoded enum whose variants are the versions, so the first byte distinguishes an unknown
+//! version from garbage. The connection's ALPN gives the version of this exchange, and [`WireRange`] that of all other
+//! messages.
 
 use std::{collections::BTreeMap, fmt, net::SocketAddr};
 
@@ -14,26 +15,26 @@ use crate::{
     token::{Token, TokenId, TokenSecret},
 };
 
-/// Wire versions this binary speaks: its own and the one before.
+/// The wire versions that this binary supports: its own and the previous one.
 pub const WIRE: WireRange = WireRange { oldest: 1, newest: 1 };
 
-/// Largest request, in bytes: names, labels and a CSR; a stranger sends it, so it is small.
+/// Maximum request size in bytes, for names, labels and a CSR. It is small because the sender is not authenticated.
 pub(crate) const REQUEST_LIMIT: usize = 32 << 10;
 
-/// Largest reply, in bytes: some hundred bytes per member or former member.
+/// Maximum response size in bytes. Each current or former member takes a few hundred.
 pub(crate) const REPLY_LIMIT: usize = 4 << 20;
 
-/// Versions of the messages between members that a binary speaks, both ends included.
+/// An inclusive range of supported wire versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WireRange {
-    /// The oldest.
+    /// The oldest supported version.
     pub oldest: u16,
-    /// The newest.
+    /// The newest supported version.
     pub newest: u16,
 }
 
 impl WireRange {
-    /// The newest version both speak.
+    /// Returns the newest version in both ranges.
     pub fn agree(self, other: Self) -> Option<u16> {
         let newest = self.newest.min(other.newest);
         (newest >= self.oldest.max(other.oldest)).then_some(newest)
@@ -51,41 +52,41 @@ impl fmt::Display for WireRange {
 
 pub use membership::VoterPreference;
 
-/// A machine asks to become a member.
+/// A machine's request to join the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinRequest {
-    /// What it speaks.
+    /// The wire versions that it supports.
     pub wire: WireRange,
-    /// Its release, for people.
+    /// Its software version, for display.
     pub software: String,
-    /// Which token it holds.
+    /// The join token's ID.
     pub token: TokenId,
     /// The token's secret.
     pub secret: TokenSecret,
-    /// Its id.
+    /// Its node ID.
     pub node: NodeId,
-    /// The Node name it wants.
+    /// The requested Node name.
     pub name: String,
-    /// Takes the name over from a node that is gone (`mesh join --replace`).
+    /// Whether to take over the name of a node that is gone (`mesh join --replace`).
     pub replace: bool,
-    /// CSR in DER, for the key it shows in the handshake.
+    /// A DER CSR for the key used in the handshake.
     pub csr: Vec<u8>,
-    /// Where its control endpoint listens, best first. Unspecified addresses are for the server to fill in.
+    /// Its control addresses, in order of preference. The server fills in unspecified addresses.
     pub addresses: Vec<SocketAddr>,
-    /// Where its API endpoint listens; likewise.
+    /// Its API addresses, handled the same way.
     pub api_addresses: Vec<SocketAddr>,
     /// Failure domain (`topology.kubernetes.io/zone`), if any.
     pub zone: Option<String>,
     /// Whether it wants to vote.
     pub voter: VoterPreference,
-    /// Labels for its Node, region among them.
+    /// Labels for its Node, including the region.
     pub labels: BTreeMap<String, String>,
-    /// The cluster its data directory belongs to already, if any.
+    /// The cluster that its data directory already belongs to, if any.
     pub cluster: Option<String>,
 }
 
 impl JoinRequest {
-    /// A request with nothing but what must be said. Node and CSR are set by [`crate::join()`].
+    /// Creates a minimal request. The join client fills in the node ID and the CSR.
     pub fn new(token: &Token, name: &str, addresses: Vec<SocketAddr>) -> Self {
         Self {
             wire: WIRE,
@@ -106,45 +107,45 @@ impl JoinRequest {
     }
 }
 
-/// The machine is a member.
+/// The response to an accepted join request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinAnswer {
-    /// The version to speak.
+    /// The negotiated wire version.
     pub wire: u16,
-    /// It was a member before; nothing changed.
+    /// Whether the node was already a member, in which case nothing changed.
     pub already: bool,
-    /// Its certificate in DER.
+    /// The node's certificate in DER.
     pub certificate: Vec<u8>,
-    /// The node authority's certificate in DER.
+    /// The node CA's certificate in DER.
     pub authority: Vec<u8>,
-    /// The API authority's certificate in DER.
+    /// The API CA's certificate in DER.
     pub api_authority: Vec<u8>,
-    /// Id of the cluster.
+    /// The cluster ID.
     pub cluster: String,
-    /// Rises with `mesh recover` and `mesh restore`; members of an older one are refused.
+    /// Incremented by `mesh recover` and `mesh restore`. Members of an older incarnation are rejected.
     pub incarnation: u64,
-    /// Behaviour in force in the cluster.
+    /// The cluster's feature level.
     pub feature_level: u32,
-    /// All members, itself included.
+    /// All members, including the new node.
     pub members: Vec<Peer>,
     /// All former members.
     pub removed: Vec<Removed>,
 }
 
-/// Why the machine is no member, in words for its user.
+/// Why a join request was rejected. The messages are shown to the user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum JoinRefusal {
-    /// No token of this id, or it was revoked.
+    /// The token does not exist or was revoked.
     #[error("token {0} is unknown or was revoked: run `mesh token create` on a member for a new one")]
     UnknownToken(TokenId),
-    /// The id is right, the secret is not.
+    /// The token's secret is wrong.
     #[error("token {0} has a wrong secret: paste the whole line that `mesh token create` printed")]
     WrongSecret(TokenId),
-    /// Past its time.
+    /// The token has expired.
     #[error("token {0} has expired: run `mesh token create` on a member for a new one")]
     ExpiredToken(TokenId),
-    /// `--once`, and it was.
-    #[error("token {0} was for one use and has been used: run `mesh token create` on a member for a new one")]
+    /// The token was created with `--once` and has been used.
+    #[error("token {0} is single-use and has been used: run `mesh token create` on a member for a new one")]
     UsedToken(TokenId),
     /// Another node has the name.
     #[error(
@@ -152,12 +153,12 @@ pub enum JoinRefusal {
          node is gone"
     )]
     NameTaken {
-        /// The name asked for.
+        /// The requested name.
         name: String,
-        /// Who has it.
+        /// The node that has it.
         holder: NodeId,
     },
-    /// The data directory is another cluster's.
+    /// The data directory belongs to another cluster.
     #[error(
         "this data directory belongs to cluster {theirs}, not to {ours}: leave that one with `mesh leave`, or choose an \
          empty data directory"
@@ -165,59 +166,59 @@ pub enum JoinRefusal {
     OtherCluster {
         /// The server's cluster.
         ours: String,
-        /// The joiner's.
+        /// The joining node's cluster.
         theirs: String,
     },
     /// The id or key was removed from the cluster.
     #[error(
-        "node {0} was removed from this cluster for ever: to join as a new node and keep the volumes, delete member.json in the \
-         data directory and add --replace"
+        "node {0} was removed from this cluster permanently: to join as a new node and keep the volumes, \
+         delete member.json in the data directory and add --replace"
     )]
     Removed(NodeId),
-    /// No version in common.
-    #[error("this mesh speaks wire version {theirs} and the cluster {ours}: install the release the cluster runs")]
+    /// The two sides have no wire version in common.
+    #[error("this mesh uses wire version {theirs} and the cluster uses {ours}: install the release the cluster runs")]
     Version {
-        /// The server's.
+        /// The server's versions.
         ours: WireRange,
-        /// The joiner's.
+        /// The joining node's versions.
         theirs: WireRange,
     },
-    /// The request breaks a rule; names the value.
+    /// The request is invalid. The message names the value.
     #[error("{0}")]
     Invalid(String),
-    /// Too many join at once, or there is no quorum just now. Safe to try again.
-    #[error("the cluster is busy; it asks to try again after {retry_after_ms} ms")]
+    /// Too many nodes are joining, or there is no quorum. It is safe to retry.
+    #[error("the cluster is busy; try again after {retry_after_ms} ms")]
     Busy {
-        /// When, in milliseconds.
+        /// The retry delay in milliseconds.
         retry_after_ms: u32,
     },
 }
 
-/// What a node that does not vote answers, before the addresses of those that do. **Never changed**: this release's joiners go on to them, those
-/// of the first release show the words.
+/// The prefix of a non-voter's rejection, which is followed by the voters' addresses. **Never change it.** Current
+/// clients parse it to follow the redirect, and those of the first release print it.
 const ELSEWHERE: &str = "this node is no voter; join through one of ";
 
 impl JoinRefusal {
-    /// Names who can admit nodes.
+    /// Creates a rejection that redirects to the voters.
     pub fn elsewhere(voters: &[SocketAddr]) -> Self {
         let voters: Vec<_> = voters.iter().map(SocketAddr::to_string).collect();
         Self::Invalid(format!("{ELSEWHERE}{}", voters.join(", ")))
     }
 
-    /// Who can admit nodes, where this one could not.
+    /// Returns the voters' addresses if this is a redirect.
     pub(crate) fn voters(&self) -> Option<Vec<SocketAddr>> {
         let Self::Invalid(words) = self else { return None };
         words.strip_prefix(ELSEWHERE)?.split(", ").map(|address| address.parse().ok()).collect()
     }
 }
 
-/// Request as it travels.
+/// The versioned request frame.
 #[derive(Serialize, Deserialize)]
 enum RequestWire {
     V1(JoinRequest),
 }
 
-/// Reply as it travels.
+/// The versioned response frame.
 #[derive(Serialize, Deserialize)]
 enum ReplyWire {
     V1(Result<JoinAnswer, JoinRefusal>),
@@ -241,7 +242,7 @@ pub(crate) fn decode_reply(bytes: &[u8]) -> Result<Result<JoinAnswer, JoinRefusa
     Ok(reply)
 }
 
-/// A key fingerprint stands in [`Peer`] and [`Removed`] as its 32 bytes.
+/// [`Peer`] and [`Removed`] encode a key fingerprint as its 32 bytes.
 const _: () = assert!(size_of::<KeyFingerprint>() == 32);
 
 #[cfg(test)]

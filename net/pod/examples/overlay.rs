@@ -1,7 +1,7 @@
-//! One node of two with an overlay and a pod, in the network namespace it is started in: what the bench of the overlay runs.
+//! Runs one of two nodes with an overlay and a pod, in the current network namespace. The overlay benchmark uses it.
 //!
-//! `overlay DIRECTORY NUMBER PEER MTU`: nodes are numbered, listen on `192.0.2.NUMBER:7444`, and find each other's identities in the
-//! directory. The pod's namespace is `DIRECTORY/NUMBER/netns/pod`.
+//! Usage: `overlay DIRECTORY NUMBER PEER MTU`. Each node listens on `192.0.2.NUMBER:7444` and finds its peer's identity
+//! in the directory. The pod's namespace is `DIRECTORY/NUMBER/netns/pod`.
 
 use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 

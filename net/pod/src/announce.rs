@@ -1,9 +1,12 @@
-//! Addresses of load balancers on the links whose subnets hold them: one live node answers for each, so that machines beside the cluster
-//! find it. Main types: [`Responder`], [`Link`]. Spec: RFC 826 and 5227 (ARP), RFC 4861 (neighbour discovery).
+//! Layer 2 announcement of load balancer addresses. One live node answers ARP and neighbour discovery for each address,
+//! on the link whose subnet contains it, so that machines outside the cluster can reach it. See RFC 826 and RFC 5227
+//! (ARP) and RFC 4861 (neighbour discovery).
 //!
-//! No node has such an address: the kernel would answer for it although the data plane is dead, and take it for its own. The packets
-//! that come are translated by [`crate::services`] before anybody asks whose they are. Who answers is `choose`'s, which every node
-//! decides alone. Left out: subnets that no link has; whoever routes those (BGP) would take the place of [`Responder`].
+//! The address is not assigned to any interface. If it were, the kernel would treat it as local and keep answering
+//! while the data plane is down. Service NAT translates incoming packets before the routing decision. Each node
+//! computes the owner of an address independently with [`assignments`].
+//!
+//! Subnets that are on no link are not supported. They would need a routing protocol (BGP) in place of [`Responder`].
 
 mod choose;
 mod frames;

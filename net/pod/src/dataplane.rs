@@ -1,7 +1,8 @@
-//! What lies between a node's two processes: the control process feeds, the data plane does, and goes on alone.
+//! The interface between a node's two processes. The control process sends the desired state. The data plane applies it
+//! and keeps running if the control process stops.
 //!
-//! Frames are in [`wire`], the socket they cross in [`socket`], sockets that change hands in [`handover`], what the data plane remembers
-//! in [`kept`], and which nodes it takes for dead in [`reach`]. The process itself is built in `actors`.
+//! This module covers the messages, the Unix socket that carries them, socket handover between processes, the data
+//! plane's persisted state and peer reachability. The data plane process itself is in the `actors` crate.
 
 pub mod handover;
 pub mod kept;

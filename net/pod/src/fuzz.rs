@@ -2,17 +2,17 @@
 
 use crate::{dataplane, overlay};
 
-/// Packets of pods that a peer sent, behind their length in 2 bytes; what the kernel is given is cut again.
+/// Coalesces pod packets from a peer, each prefixed with a 2-byte length, and segments the result again.
 pub fn pods_packets(bytes: &[u8]) {
     overlay::fuzz::pass_packets(bytes);
 }
 
-/// What a node's two processes tell each other beside sockets. Tells whether it is a note.
+/// Returns whether a handover message can be decoded.
 pub fn note(bytes: &[u8]) -> bool {
     dataplane::handover::note(bytes).is_ok()
 }
 
-/// Such a note, to begin with.
+/// Encodes a handover message for the seed corpus.
 pub fn note_of(voters: Vec<std::net::SocketAddr>) -> Vec<u8> {
     dataplane::handover::bytes(dataplane::handover::Note::Voters(voters))
 }

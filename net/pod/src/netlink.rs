@@ -1,7 +1,7 @@
-//! The kernel's links, addresses, routes and neighbours, asked for over route netlink (RFC 3549, rtnetlink(7)).
+//! Manages links, addresses, routes and neighbours over route netlink (RFC 3549, rtnetlink(7)).
 //!
-//! Main type: [`Netlink`]: one socket, one question at a time, on the calling thread. The kernel answers within the
-//! call, so there is nothing to await, and a socket belongs for ever to the network namespace it was opened in.
+//! Requests are synchronous and run one at a time on the calling thread. The kernel responds within the call, so there
+//! is nothing to await. A socket stays bound to the network namespace that it was opened in.
 
 mod message;
 
@@ -19,7 +19,7 @@ use netlink_packet_route::{
 };
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_ROUTE};
 
-/// Answers read for one question at most; a dump sends a few dozen messages in each.
+/// Maximum datagrams read per request. A dump has a few dozen messages in each.
 const MAX_DATAGRAMS: usize = 65_536;
 
 /// `lo` is the first link of every network namespace.
@@ -28,14 +28,14 @@ pub(crate) const LOOPBACK: u32 = 1;
 /// An Ethernet address.
 pub(crate) type Mac = [u8; 6];
 
-/// See the module.
+/// A route netlink socket.
 pub(crate) struct Netlink {
     socket: Socket,
     sequence: u32,
 }
 
 impl Netlink {
-    /// A socket in the calling thread's network namespace.
+    /// Opens a socket in the calling thread's network namespace.
     pub(crate) fn open() -> io::Result<Self> {
         let mut socket = Socket::new(NETLINK_ROUTE)?;
         socket.bind_auto()?;
@@ -43,7 +43,7 @@ impl Netlink {
         Ok(Self { socket, sequence: 0 })
     }
 
-    /// The index of a link, if there is one of this name.
+    /// Returns the index of the named link, if it exists.
     pub(crate) fn link(&mut self, name: &str) -> io::Result<Option<u32>> {
         let mut question = LinkMessage::default();
         question.attributes.push(LinkAttribute::IfName(name.into()));
@@ -57,34 +57,34 @@ impl Netlink {
         }
     }
 
-    /// Makes a pair of connected links.
+    /// Creates a veth pair.
     pub(crate) fn add_veth(&mut self, veth: &Veth<'_>) -> io::Result<()> {
         self.ask(Message::NewLink(veth.message()), NLM_F_CREATE | NLM_F_EXCL).map(drop)
     }
 
-    /// Brings a link up, with this MTU where one is given.
+    /// Brings a link up and optionally sets its MTU.
     pub(crate) fn set_up(&mut self, link: u32, mtu: Option<u32>) -> io::Result<()> {
         self.ask(Message::SetLink(message::up(link, mtu)), 0).map(drop)
     }
 
-    /// Has the kernel make super-packets of so many segments at most of what is sent over a link.
+    /// Sets the maximum number of segments in a link's GSO packets.
     pub(crate) fn set_segments(&mut self, link: u32, most: u32) -> io::Result<()> {
         self.ask(Message::SetLink(message::segments(link, most)), 0).map(drop)
     }
 
-    /// Removes a link, and with it its peer; none of that index is as good.
+    /// Deletes a link and its veth peer. Succeeds if the link does not exist.
     pub(crate) fn delete_link(&mut self, link: u32) -> io::Result<()> {
         let mut question = LinkMessage::default();
         question.header.index = link;
         absent_is_fine(self.ask(Message::DelLink(question), 0).map(drop))
     }
 
-    /// Gives a link an address of its own, without a route to its neighbourhood.
+    /// Adds a host address to a link, without a subnet route.
     pub(crate) fn add_address(&mut self, link: u32, address: IpAddr) -> io::Result<()> {
         self.ask(Message::NewAddress(message::address(link, address)), NLM_F_CREATE | NLM_F_REPLACE).map(drop)
     }
 
-    /// Takes an address from a link; one that it has not is as good.
+    /// Removes an address from a link. Succeeds if the link does not have it.
     pub(crate) fn delete_address(&mut self, link: u32, address: IpAddr) -> io::Result<()> {
         match absent_is_fine(self.ask(Message::DelAddress(message::address(link, address)), 0).map(drop)) {
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => Ok(()),
@@ -92,7 +92,7 @@ impl Netlink {
         }
     }
 
-    /// The addresses of a link that are good beyond it.
+    /// Returns a link's global-scope addresses.
     pub(crate) fn addresses(&mut self, link: u32) -> io::Result<Vec<IpAddr>> {
         let answers = self.ask(Message::GetAddress(message::any_address()), NLM_F_DUMP)?;
         let of_link = answers.into_iter().filter_map(|answer| match answer {
@@ -108,23 +108,23 @@ impl Netlink {
             .collect())
     }
 
-    /// Puts a route into the main table, in place of one to the same destination.
+    /// Adds a route to the main table, replacing one with the same destination.
     pub(crate) fn set_route(&mut self, route: &Route) -> io::Result<()> {
         self.ask(Message::NewRoute(route.message()), NLM_F_CREATE | NLM_F_REPLACE).map(drop)
     }
 
-    /// Takes a route out of the main table; none is as good.
+    /// Deletes a route from the main table. Succeeds if it does not exist.
     pub(crate) fn delete_route(&mut self, to: IpNet) -> io::Result<()> {
         absent_is_fine(self.ask(Message::DelRoute(message::route_to(to)), 0).map(drop))
     }
 
-    /// Fixes where an address is found on a link, so that nobody has to ask for it.
+    /// Adds a permanent neighbour entry, so that the address needs no resolution.
     pub(crate) fn set_neighbour(&mut self, link: u32, address: IpAddr, mac: Mac) -> io::Result<()> {
         let neighbour = message::neighbour(link, address, mac);
         self.ask(Message::NewNeighbour(neighbour), NLM_F_CREATE | NLM_F_REPLACE).map(drop)
     }
 
-    /// One question; its answers, once the kernel has said that these are all.
+    /// Sends a request and returns all its responses.
     fn ask(&mut self, question: Message, flags: u16) -> io::Result<Vec<Message>> {
         self.sequence = self.sequence.wrapping_add(1);
         let mut packet = NetlinkMessage::from(question);
@@ -141,10 +141,10 @@ impl Netlink {
                 return Ok(answers);
             }
         }
-        Err(io::Error::other("the kernel's answer has no end"))
+        Err(io::Error::other("the netlink response is too long"))
     }
 
-    /// Reads one datagram of the present answer; tells whether it was the last.
+    /// Parses one datagram of the current response. Returns whether it was the last.
     fn read(&self, mut datagram: &[u8], answers: &mut Vec<Message>) -> io::Result<bool> {
         while !datagram.is_empty() {
             let packet = NetlinkMessage::<Message>::deserialize(datagram).map_err(io::Error::other)?;
@@ -164,7 +164,7 @@ impl Netlink {
     }
 }
 
-/// No such link, route or process.
+/// Treats `ENODEV` and `ESRCH` (no such link or route) as success.
 fn absent_is_fine(outcome: io::Result<()>) -> io::Result<()> {
     match outcome {
         Err(error) if is_no_device(&error) || error.raw_os_error() == Some(nix::errno::Errno::ESRCH as i32) => Ok(()),

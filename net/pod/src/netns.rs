@@ -1,6 +1,7 @@
-//! Network namespaces: held open, entered by threads of their own, kept alive by a mount (network_namespaces(7)).
+//! Opens, enters and bind-mounts network namespaces (network_namespaces(7)).
 //!
-//! Main type: [`Namespace`]. A thread that has entered another namespace is never handed back to a pool.
+//! Namespaces are entered on dedicated threads. A thread that has entered another namespace is never returned to a
+//! pool.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -19,20 +20,20 @@ use nix::{
     sys::statfs::{NSFS_MAGIC, statfs},
 };
 
-/// The calling thread's own.
+/// The calling thread's network namespace.
 const OWN: &str = "/proc/thread-self/ns/net";
 
-/// A network namespace, held open.
+/// An open network namespace.
 #[derive(Debug)]
 pub(crate) struct Namespace(File);
 
 impl Namespace {
-    /// The one that the calling thread is in.
+    /// Opens the calling thread's namespace.
     pub(crate) fn current() -> io::Result<Self> {
         File::open(OWN).map(Self)
     }
 
-    /// The one that is mounted here; `None` where nothing is, or something else, as after a reboot.
+    /// Opens the namespace mounted at `path`. Returns `None` if there is none, for example after a reboot.
     pub(crate) fn mounted(path: &Path) -> io::Result<Option<Self>> {
         match statfs(path) {
             Ok(found) if found.filesystem_type() == NSFS_MAGIC => File::open(path).map(|file| Some(Self(file))),
@@ -41,18 +42,17 @@ impl Namespace {
         }
     }
 
-    /// Moves the calling thread into this namespace, for good.
+    /// Moves the calling thread into this namespace permanently.
     pub(crate) fn enter(&self) -> io::Result<()> {
         Ok(setns(&self.0, CloneFlags::CLONE_NEWNET)?)
     }
 
-    /// For the kernel.
     pub(crate) fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }
 }
 
-/// Moves the calling thread into a new namespace, or into that one, and mounts it there; returns it.
+/// Moves the calling thread into `existing` or a new namespace, mounts that namespace at `path` and returns it.
 pub(crate) fn create(path: &Path, made: Option<&Path>) -> io::Result<Namespace> {
     OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
     match made {
@@ -63,7 +63,7 @@ pub(crate) fn create(path: &Path, made: Option<&Path>) -> io::Result<Namespace> 
     Namespace::current()
 }
 
-/// Ends the mount and removes its file; none is as good. The namespace ends with the last process in it.
+/// Unmounts the namespace and removes its file, if they exist. The namespace is destroyed when its last process exits.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
     unmount(path)?;
     match fs::remove_file(path) {
@@ -72,7 +72,7 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Runs a job on a thread of its own, which may enter namespaces as it likes.
+/// Runs `job` on a dedicated thread, which may enter other namespaces.
 pub(crate) fn apart<T: Send>(job: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     thread::scope(|scope| {
         let thread = thread::Builder::new().name("netns".into()).spawn_scoped(scope, job)?;
@@ -80,8 +80,8 @@ pub(crate) fn apart<T: Send>(job: impl FnOnce() -> io::Result<T> + Send) -> io::
     })
 }
 
-/// Makes a directory for such mounts. It is a shared mount of its own, so that a mount namespace which saw them
-/// come sees them go as well, and holds none of them alive; as iproute2 does it.
+/// Creates a directory for namespace mounts and makes it a shared mount, as iproute2 does. Unmounts then propagate to
+/// other mount namespaces, which would otherwise keep the network namespaces alive.
 pub(crate) fn prepare_directory(path: &Path) -> io::Result<PathBuf> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     let path = path.canonicalize()?;
@@ -100,13 +100,13 @@ pub(crate) fn remove_directory(path: &Path) -> io::Result<()> {
 
 fn unmount(path: &Path) -> io::Result<()> {
     match umount2(path, MntFlags::MNT_DETACH) {
-        // Neither a mount nor there at all.
+        // Not a mount point, or does not exist.
         Ok(()) | Err(nix::errno::Errno::EINVAL | nix::errno::Errno::ENOENT) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }
 
-/// Whether something is mounted right there (proc(5), mountinfo: the fifth word, octal for what is no letter).
+/// Returns whether `path` is a mount point. It is the fifth field of mountinfo, with octal escapes (proc(5)).
 fn is_mount_point(path: &Path) -> io::Result<bool> {
     let escape = |byte: &u8| match byte {
         b' ' | b'\t' | b'\n' | b'\\' => format!("\\{byte:03o}").into_bytes(),

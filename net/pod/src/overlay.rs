@@ -1,9 +1,12 @@
-//! The encrypted network between nodes' pods: packets enter a TUN device and leave sealed to the node that has their
-//! destination. Main type: [`Overlay`].
+//! The encrypted pod overlay network. Packets enter a TUN device and are sent, encrypted, to the node that owns their
+//! destination.
 //!
-//! Each two nodes keep a QUIC connection, which proves who they are. Packets are sealed with keys of it and travel beside it,
-//! from the same port; to a node of an older release they go as its datagrams (RFC 9221). Lost ones stay lost, as on any network. All
-//! this has an endpoint and threads of its own, so that a flood of pods' packets delays no heartbeat. Services and policies are not made here.
+//! Each pair of nodes keeps a QUIC connection, which authenticates them. Packets are encrypted with keys exported from
+//! it and sent alongside it from the same port. Nodes of older versions receive them as QUIC datagrams (RFC 9221). Lost
+//! packets are not retransmitted.
+//!
+//! The overlay has its own endpoint and threads, so that heavy pod traffic cannot delay heartbeats. Services and
+//! network policies are implemented elsewhere.
 
 mod arrivals;
 mod connect;
@@ -58,116 +61,118 @@ use net_cluster::{BindError, Identity, KeyFingerprint, NodeId, tls::TlsError};
 pub use device::OVERLAY_LINK;
 pub(crate) use outbox::packets_at_once;
 
-/// Every IPv6 link carries so much (RFC 8200 §5), in bytes; a pod's must, too.
+/// The minimum IPv6 link MTU (RFC 8200 §5), which also applies to pods.
 const MTU_MIN: u16 = 1280;
 
-/// What an [`Overlay`] needs to know.
+/// Configuration of an [`Overlay`].
 #[derive(Clone, Debug)]
 pub struct OverlayConfig {
-    /// Where the pods' endpoint listens (UDP).
+    /// The overlay's UDP listen address.
     pub listen: SocketAddr,
-    /// Who this node is. Its key is what peers know it by; no certificate of the cluster is needed.
+    /// This node's identity. Peers authenticate it by its key, so no cluster certificate is needed.
     pub identity: Arc<Identity>,
-    /// This node's pod ranges, at most one per family.
+    /// This node's pod CIDRs, at most one per IP family.
     pub ranges: Vec<IpNet>,
-    /// This node's own addresses in the cluster, at most one per family: see [`crate::pod::overlay_address`].
+    /// This node's overlay addresses, at most one per IP family. See [`crate::pod::overlay_address`].
     pub addresses: Vec<IpAddr>,
-    /// Largest packet of a pod, in bytes; at least 1280.
+    /// The pod MTU in bytes. At least 1280.
     pub mtu: u16,
-    /// How packets travel.
+    /// The transport mode.
     pub carriage: Carriage,
 }
 
-/// How packets travel to nodes that know of all this.
+/// How packets are sent to peers that support all modes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Carriage {
-    /// Sealed, and many at once through kernel and network card. Where that does not work, it finds out.
+    /// Encrypted datagrams, batched with GSO and GRO. Falls back automatically if offload does not work.
     #[default]
     Joined,
-    /// Sealed, one by one.
+    /// Encrypted datagrams, sent one at a time.
     Single,
-    /// As datagrams of the QUIC connection, which every release understands.
+    /// QUIC datagrams, which all versions support.
     Quic,
 }
 
 /// Another node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OverlayPeer {
-    /// Its identity.
+    /// The node ID.
     pub id: NodeId,
-    /// The key that proves it.
+    /// The fingerprint of the node's key.
     pub key: KeyFingerprint,
-    /// Where its pods' endpoint listens (UDP), best first.
+    /// The node's overlay UDP addresses, in order of preference.
     pub addresses: Vec<SocketAddr>,
-    /// The ranges of its pods and its own overlay addresses.
+    /// The node's pod CIDRs, which include its overlay addresses.
     pub pod_ranges: Vec<IpNet>,
 }
 
-/// Whether packets reach a peer from here.
+/// Whether a peer is reachable from this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PathState {
-    /// Not known yet: since this node started, nobody has answered or had the time to.
+    /// The peer has neither responded nor timed out since this node started.
     Unknown,
-    /// It was heard within the last 2 s.
+    /// A packet arrived from the peer within the last 2 s.
     Alive,
-    /// It was not.
+    /// No packet arrived from the peer within the last 2 s.
     Dead,
 }
 
-/// The paths to all peers, by node.
+/// Watches the path state of each peer.
 pub type Paths = watch::Receiver<BTreeMap<NodeId, PathState>>;
 
-/// Why there is no overlay.
+/// An error from starting the overlay.
 #[derive(Debug, thiserror::Error)]
 pub enum OverlayError {
-    /// The port could not be had.
+    /// The port could not be bound.
     #[error(transparent)]
     Bind(#[from] BindError),
     /// The port cannot be used.
-    #[error("the pods' socket cannot be used")]
+    #[error("cannot use the overlay socket")]
     Socket(#[source] io::Error),
-    /// No device: not root, no `/dev/net/tun`, or another overlay in this network namespace.
+    /// The TUN device could not be created: not root, no `/dev/net/tun`, or another overlay runs in this network
+    /// namespace.
     #[error(
-        "no TUN device `{OVERLAY_LINK}` could be made: this takes root and /dev/net/tun, and no other node in this network \
-         namespace"
+        "cannot create the TUN device `{OVERLAY_LINK}`: this requires root, /dev/net/tun, and no other node \
+         in this network namespace"
     )]
     Device(#[source] io::Error),
     /// The identity's key cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// The identity's key cannot sign.
-    #[error("no certificate could be made for the node's key")]
+    #[error("cannot create a certificate for the node's key")]
     Certificate(#[source] rcgen::Error),
-    /// Too small for IPv6.
-    #[error("{0} bytes are too few for pods' packets: 1280 is the least")]
+    /// The MTU is too small for IPv6.
+    #[error("pod MTU {0} is too small: the minimum is 1280")]
     Mtu(u16),
-    /// No thread, no runtime.
-    #[error("the overlay's thread could not be started")]
+    /// A thread or runtime could not be started.
+    #[error("cannot start the overlay thread")]
     Thread(#[source] io::Error),
 }
 
-/// What the overlay has done since it started, in packets.
+/// Packet counters since the overlay started.
 #[derive(Debug, Default)]
 pub struct Counters {
     /// Sent to peers.
     pub sent: AtomicU64,
-    /// Received from peers and handed to the kernel.
+    /// Received from peers and written to the kernel.
     pub received: AtomicU64,
-    /// For addresses that no peer has, or of a peer that is not connected.
+    /// Dropped because no peer owns the destination, or the peer is not connected.
     pub unrouted: AtomicU64,
-    /// Not sent because the tunnel was full or broke.
+    /// Dropped because the tunnel was full or failed.
     pub unsent: AtomicU64,
-    /// Received and dropped: not from the sender's ranges, not to ours, or no whole packets.
+    /// Received and dropped: the source is outside the sender's CIDRs, the destination is outside ours, or the packet
+    /// is incomplete.
     pub refused: AtomicU64,
-    /// Longer than the path carries; cut or answered.
+    /// Larger than the path MTU, and fragmented or answered with an ICMP error.
     pub too_long: AtomicU64,
-    /// Not understood, here or by the kernel.
+    /// Rejected as malformed, here or by the kernel.
     pub malformed: AtomicU64,
-    /// Received and dropped: not sealed with a key that is known.
+    /// Received and dropped: not encrypted with a known key.
     pub unsealed: AtomicU64,
-    /// Received and dropped: they came before, or far too late.
+    /// Received and dropped: a duplicate, or older than the replay window.
     pub replayed: AtomicU64,
-    /// Of the unsealed ones, those that named a known key.
+    /// The subset of `unsealed` packets that had a known key ID.
     pub forged: AtomicU64,
 }
 
@@ -177,8 +182,8 @@ impl Counters {
     }
 }
 
-/// A running overlay. Dropped, it ends; what would go to peers' pods is then discarded, so that nothing leaves in clear
-/// until the next one starts. [`Overlay::stop`] ends it for good.
+/// A running overlay. Dropping it stops it, and traffic to remote pods is then discarded until the next one starts, so
+/// that nothing is sent unencrypted. [`Overlay::stop`] removes it permanently.
 #[derive(Debug)]
 pub struct Overlay {
     paths: Paths,
@@ -188,11 +193,11 @@ pub struct Overlay {
 }
 
 impl Overlay {
-    /// Starts in the calling thread's network namespace: device, routes and endpoint are made there. Blocks for some ms.
-    /// Peers may change at any time; where the sender goes away, the last ones stay.
+    /// Creates the device, routes and endpoint in the calling thread's network namespace. Blocks for a few
+    /// milliseconds. `peers` may change at any time. If its sender is dropped, the last value stays in effect.
     ///
     /// # Errors
-    /// [`OverlayError`]; nothing is left behind then.
+    /// Nothing is left behind after an [`OverlayError`].
     pub fn start(config: OverlayConfig, peers: watch::Receiver<Vec<OverlayPeer>>) -> Result<Self, OverlayError> {
         let packets_per_key = sealed::packets_per_key(config.mtu);
         Self::start_with(config, peers, packets_per_key)
@@ -219,29 +224,29 @@ impl Overlay {
         Ok(Self { paths, counters, stop: Some(stop), ended })
     }
 
-    /// Which peers can be reached, from now on.
+    /// Watches which peers are reachable.
     pub fn paths(&self) -> Paths {
         self.paths.clone()
     }
 
-    /// What it has done so far.
+    /// Returns the packet counters.
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
 
-    /// Waits until it has ended by itself, which it does when its device is taken away.
+    /// Waits until the overlay exits, which happens if its device is deleted.
     pub async fn ended(&mut self) {
-        // No sender: the thread is gone.
+        // An error means that the thread has exited.
         let _ = self.ended.wait_for(|ended| *ended).await;
     }
 
-    /// Ends it as dropping does, and waits until its port and device are free for the next one.
+    /// Stops the overlay as dropping does, and waits until its port and device are free.
     pub async fn pause(mut self) {
         drop(self.stop.take());
         self.ended().await;
     }
 
-    /// Ends it for good: peers are told, device and routes are removed.
+    /// Stops the overlay permanently: notifies peers and removes the device and routes.
     pub async fn stop(mut self) {
         if let Some(stop) = self.stop.take() {
             let _ = stop.send(());
@@ -252,7 +257,7 @@ impl Overlay {
 
 type Started = mpsc::SyncSender<Result<(Paths, Arc<Counters>), OverlayError>>;
 
-/// The thread that keeps the connections, and starts those that carry packets.
+/// Runs the thread that maintains connections and starts the packet threads.
 fn run(
     config: &OverlayConfig,
     packets_per_key: u64,
@@ -260,7 +265,7 @@ fn run(
     started: &Started,
     stopped: oneshot::Receiver<()>,
 ) {
-    // Whoever starts it waits for the answer.
+    // The caller is waiting for this result.
     let tell = |outcome| drop(started.send(outcome));
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -286,17 +291,17 @@ fn run(
         tell(Ok((engine.directory.paths.subscribe(), engine.counters.clone())));
         let for_good = tokio::select! {
             error = engine.clone().run(peers) => {
-                error!(%error, "the overlay ended");
+                error!(%error, "the overlay stopped");
                 false
             }
             Some(error) = failed.recv() => {
-                error!(%error, "the overlay ended");
+                error!(%error, "the overlay stopped");
                 false
             }
             stopped = stopped => stopped.is_ok(),
         };
         out.into_iter().for_each(Lane::end);
-        // Peers' answers are read meanwhile.
+        // The receive thread keeps running to read the peers' responses.
         engine.close(for_good).await;
         into.end();
     });

@@ -1,8 +1,8 @@
-//! The network of this node's pods: a namespace each, a routed veth pair, addresses out of the node's ranges.
+//! Pod networking on this node: each pod gets a network namespace, a routed veth pair and addresses from the node's pod
+//! CIDRs. See <https://kubernetes.io/docs/concepts/services-networking/> for the network model.
 //!
-//! Main type: [`PodNetwork`]. What upstream asks of it: <https://kubernetes.io/docs/concepts/services-networking/>.
-//! There is no bridge: a pod has `/32` and `/128` addresses and one next hop, its end of the pair in the node's namespace, and
-//! the node has one route per pod. Services, policies and traffic between nodes are not made here.
+//! There is no bridge. A pod has `/32` and `/128` addresses and one next hop, which is the host end of its veth pair.
+//! The node has one route per pod. Services, network policies and traffic between nodes are implemented elsewhere.
 
 mod addresses;
 mod ipam;
@@ -35,56 +35,56 @@ pub(crate) use link::let_speak_ipv6;
 pub use link::{Congestion, HOST_LINK_PREFIX, admit_loopback, is_spoken};
 pub use size::packet_size;
 
-/// Pods attached or detached at once; the kernel does most of it one by one.
+/// Maximum concurrent attach and detach operations. The kernel serializes most of the work.
 const AT_ONCE: usize = 16;
 
-/// Longest UID, in bytes: upstream's have 36; a file has its name.
+/// Maximum UID length in bytes. The UID is used as a file name. Upstream UIDs have 36.
 const MAX_UID: usize = 128;
 
-/// What a [`PodNetwork`] needs to know.
+/// Configuration of a [`PodNetwork`].
 #[derive(Clone, Debug)]
 pub struct PodNetworkConfig {
-    /// This node's pod ranges, at most one per family. The first usable address of each is the node's own.
+    /// This node's pod CIDRs, at most one per IP family. The first usable address of each belongs to the node.
     pub ranges: Vec<IpNet>,
-    /// What a reboot ends: holds `netns/<uid>` and `pod-network.json`.
+    /// A directory that does not survive a reboot. Holds `netns/<uid>` and `pod-network.json`.
     pub state_dir: PathBuf,
-    /// Largest packet of a pod, in bytes.
+    /// The pod MTU in bytes.
     pub mtu: u32,
 }
 
-/// Where a pod is attached.
+/// A pod's network attachment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attachment {
-    /// Its network namespace, as a path that containers may join.
+    /// The path of its network namespace, which containers join.
     pub netns: PathBuf,
-    /// Its addresses, in the order of the node's ranges: one per family.
+    /// Its addresses, one per IP family, in the order of the node's pod CIDRs.
     pub addresses: Vec<IpAddr>,
 }
 
-/// Why a pod has no network.
+/// An error from changing a pod's network.
 #[derive(Debug, thiserror::Error)]
 pub enum PodNetworkError {
-    /// No address is free: retry once pods have gone.
+    /// No address is free. Retry after pods have been deleted.
     #[error(
         "all addresses of {range} are in use by pods: remove pods from this node, or give it a larger range \
          (`mesh up --pod-range`)"
     )]
     Exhausted {
-        /// The range.
+        /// The exhausted pod CIDR.
         range: IpNet,
     },
-    /// It could not name a file.
-    #[error("{uid:?} is no pod UID: letters, digits, `-`, `_` and `.`, 128 of them at most")]
+    /// The UID is not usable as a file name.
+    #[error("{uid:?} is not a valid pod UID: use at most 128 letters, digits, `-`, `_` and `.`")]
     InvalidUid {
-        /// The UID given.
+        /// The invalid UID.
         uid: String,
     },
-    /// The kernel or the file system refused: retry.
+    /// A kernel or file system operation failed. It can be retried.
     #[error("cannot {doing}")]
     Io {
-        /// What was tried.
+        /// The operation.
         doing: String,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
 }
@@ -96,40 +96,42 @@ impl PodNetworkError {
     }
 }
 
-/// A handle; clones share the network. It is kept by kernel and files: dropping the handle changes nothing.
+/// A cloneable handle to the pod network. The state lives in the kernel and in files, so dropping the handle changes
+/// nothing.
 #[derive(Clone, Debug)]
 pub struct PodNetwork(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
     congestion: Mutex<Congestion>,
-    /// Largest packet of a pod, in bytes.
+    /// The pod MTU in bytes.
     mtu: u32,
     /// `<stateDir>/netns`.
     directory: PathBuf,
-    /// The namespace of the node itself.
+    /// The node's network namespace.
     node: Namespace,
     ipam: Mutex<Ipam>,
-    /// Raised whenever a pod has got or lost its addresses.
+    /// Incremented whenever a pod gains or loses its addresses.
     changes: watch::Sender<u64>,
-    /// One job at a time for a pod, and a bound on all: a pod's turn is chosen by the hash of its UID.
+    /// Serializes the operations on each pod and bounds the total concurrency. A pod's lock is chosen by the hash of
+    /// its UID.
     turns: [Arc<tokio::sync::Mutex<()>>; AT_ONCE],
 }
 
 impl PodNetwork {
-    /// Opens the network in the calling thread's network namespace, which is from then on the node's. Pods that are
-    /// attached stay so, half-made ones and what a reboot left are cleared away. Blocks for some ms.
+    /// Opens the pod network, with the calling thread's network namespace as the node's. Keeps attached pods, and
+    /// cleans up partial attachments and leftovers from before a reboot. Blocks for a few milliseconds.
     ///
     /// # Errors
-    /// [`PodNetworkError::Io`], where this is not root among others.
+    /// [`PodNetworkError::Io`], for example without root privileges.
     pub fn open(config: PodNetworkConfig) -> Result<Self, PodNetworkError> {
         let directory = config.state_dir.join("netns");
         let directory = netns::prepare_directory(&directory)
-            .map_err(PodNetworkError::io(format!("make {} a place for network namespaces", directory.display())))?;
+            .map_err(PodNetworkError::io(format!("prepare {} for network namespace mounts", directory.display())))?;
         let node = Namespace::current().map_err(PodNetworkError::io("open the node's network namespace"))?;
         link::prepare_node(&config.ranges).map_err(PodNetworkError::io("prepare the node's network namespace"))?;
         let mut ipam = Ipam::load(&config.state_dir, &config.ranges);
-        let found = found(&directory, &node).map_err(PodNetworkError::io("look at the attached pods"))?;
+        let found = found(&directory, &node).map_err(PodNetworkError::io("list the attached pods"))?;
         ipam.set_pods(found);
         let turns = std::array::from_fn(|_| Arc::default());
         let changes = watch::Sender::default();
@@ -137,64 +139,64 @@ impl PodNetwork {
         Ok(Self(Arc::new(Shared { congestion, mtu: config.mtu, directory, node, ipam, changes, turns })))
     }
 
-    /// For pods that are attached from now on.
+    /// Sets the TCP congestion control for pods that are attached from now on.
     ///
     /// # Errors
-    /// Where the control is another than before, and the kernel does not have it: pods have the machine's then.
+    /// Fails if the algorithm changed and the kernel does not support it. Pods then use the host's default.
     pub fn set_congestion(&self, congestion: &Congestion) -> io::Result<()> {
         let before = std::mem::replace(&mut *self.0.congestion.lock(), congestion.clone());
         if before.control == congestion.control { Ok(()) } else { congestion.check() }
     }
 
-    /// Attaches a pod. Done before, it is made whole where something is missing, and keeps its addresses.
+    /// Attaches a pod. If it is already attached, repairs anything that is missing and keeps its addresses.
     ///
     /// # Errors
-    /// [`PodNetworkError`]; asking again is safe.
+    /// It is safe to retry after a [`PodNetworkError`].
     pub async fn attach(&self, uid: &str) -> Result<Attachment, PodNetworkError> {
         self.attach_in(uid, None).await
     }
 
-    /// Attaches a pod by a namespace that others made for it, if it is not attached yet.
+    /// Like [`PodNetwork::attach`], but uses an existing namespace if one is given and the pod is not yet attached.
     ///
     /// # Errors
-    /// [`PodNetworkError`]; asking again is safe.
+    /// It is safe to retry after a [`PodNetworkError`].
     pub async fn attach_in(&self, uid: &str, namespace: Option<&Path>) -> Result<Attachment, PodNetworkError> {
         let namespace = namespace.map(Path::to_owned);
         self.in_turn(uid, move |shared, uid| shared.attach(uid, namespace.as_deref())).await
     }
 
-    /// Detaches a pod and frees its addresses, which are given out again as late as possible. One that is not attached is as good.
-    /// Processes of the pod that still run keep a namespace with nothing but `lo`.
+    /// Detaches a pod and frees its addresses, which are reused as late as possible. Succeeds if the pod is not
+    /// attached. Any remaining pod processes keep a namespace with only `lo`.
     ///
     /// # Errors
-    /// [`PodNetworkError`]; asking again is safe.
+    /// It is safe to retry after a [`PodNetworkError`].
     pub async fn detach(&self, uid: &str) -> Result<(), PodNetworkError> {
         self.in_turn(uid, Shared::detach).await
     }
 
-    /// All attached pods by UID, those of earlier processes included.
+    /// Returns all attached pods by UID, including those attached by earlier processes.
     pub fn attached(&self) -> Vec<(String, Attachment)> {
         let attachment = |(uid, addresses): (&String, &Vec<IpAddr>)| (uid.clone(), self.0.attachment(uid, addresses));
         self.0.ipam.lock().pods().iter().map(attachment).collect()
     }
 
-    /// Changes whenever a pod has got or lost its addresses: before anything runs in it.
+    /// Signals whenever a pod gains or loses its addresses. This happens before any process runs in the pod.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.0.changes.subscribe()
     }
 
-    /// Takes up further ranges: pods that are attached from now on have an address of each, too.
+    /// Adds pod CIDRs. Pods attached from now on also get an address from each.
     ///
     /// # Errors
-    /// [`PodNetworkError::Io`]; asking again is safe.
+    /// It is safe to retry after a [`PodNetworkError::Io`].
     pub async fn add_ranges(&self, ranges: Vec<IpNet>) -> Result<(), PodNetworkError> {
         self.in_turn("", move |shared, _| shared.add_ranges(&ranges)).await
     }
 
-    /// Detaches every pod and gives back the node's namespace as it was found, for a node that leaves for good.
+    /// Detaches all pods and restores the node's namespace, for a node that leaves permanently.
     ///
     /// # Errors
-    /// [`PodNetworkError`]; asking again is safe.
+    /// It is safe to retry after a [`PodNetworkError`].
     pub async fn dismantle(&self) -> Result<(), PodNetworkError> {
         for (uid, _) in self.attached() {
             self.detach(&uid).await?;
@@ -202,7 +204,7 @@ impl PodNetwork {
         self.in_turn("", |shared, _| shared.dismantle()).await
     }
 
-    /// Runs a job of a pod on a thread of its own; it ends though its caller stops waiting.
+    /// Runs `job` on a dedicated thread under the pod's lock. The job completes even if the caller is cancelled.
     async fn in_turn<T: Send + 'static>(
         &self,
         uid: &str,
@@ -232,7 +234,7 @@ impl Shared {
         let addresses = {
             let mut ipam = self.ipam.lock();
             let addresses = ipam.allocate(uid)?;
-            ipam.save().map_err(PodNetworkError::io("write down a pod's addresses"))?;
+            ipam.save().map_err(PodNetworkError::io("save a pod's addresses"))?;
             addresses
         };
         self.changes.send_modify(|count| *count += 1);
@@ -251,7 +253,7 @@ impl Shared {
         if !ipam.free(uid) {
             return Ok(());
         }
-        let saved = ipam.save().map_err(PodNetworkError::io("write down a pod's end"));
+        let saved = ipam.save().map_err(PodNetworkError::io("save the release of a pod's addresses"));
         drop(ipam);
         self.changes.send_modify(|count| *count += 1);
         saved
@@ -266,8 +268,8 @@ impl Shared {
 
     fn dismantle(&self) -> Result<(), PodNetworkError> {
         let ranges = self.ipam.lock().ranges();
-        link::release_node(&ranges, &self.node).map_err(PodNetworkError::io("take the routes away"))?;
-        self.ipam.lock().remove().map_err(PodNetworkError::io("remove what was written down"))?;
+        link::release_node(&ranges, &self.node).map_err(PodNetworkError::io("remove the pod routes"))?;
+        self.ipam.lock().remove().map_err(PodNetworkError::io("remove the address allocation file"))?;
         let doing = format!("remove {}", self.directory.display());
         netns::remove_directory(&self.directory).map_err(PodNetworkError::io(doing))
     }
@@ -285,7 +287,7 @@ impl Shared {
     }
 }
 
-/// The pods that the kernel has, with their addresses. What else lies in the directory is removed.
+/// Returns the attached pods and their addresses according to the kernel. Removes all other entries from the directory.
 fn found(directory: &Path, node: &Namespace) -> io::Result<BTreeMap<String, Vec<IpAddr>>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(directory)? {

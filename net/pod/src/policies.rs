@@ -1,11 +1,12 @@
-//! Network policies in the kernel: from the rules of this node's pods to one nftables table, change by change.
+//! Enforces network policies by incrementally translating the rules of this node's pods into one nftables table.
 //!
-//! [`Table`] is pure: it holds what is wanted and returns each change as a [`Batch`]. [`Enforcer`] has `nft` carry them out. A packet of
-//! a running connection costs one look at it; the first one costs a lookup of the pod's address, which names its chain, and
-//! the chain names sets. So a pod that comes or goes changes elements, and no chain.
+//! [`Table`] holds the desired state, does no I/O and returns each change as a [`Batch`]. [`Enforcer`] applies batches
+//! with `nft`. A packet of an established connection costs one conntrack check. The first packet costs a map lookup
+//! from the pod's address to its chain, and the chain refers to sets. Adding or removing a pod therefore changes only
+//! set elements.
 //!
-//! Both ends enforce: what a pod sends is judged on its node, what it receives as well. There is no table while there are no policies.
-//! While there are, a pod that is not known yet is neither heard nor reached.
+//! Egress is enforced on the sender's node and ingress on the receiver's. The table exists only while there are
+//! policies. While it exists, all traffic of a pod that is not yet known is dropped.
 
 mod batch;
 mod chain;

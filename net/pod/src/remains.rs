@@ -1,5 +1,5 @@
-//! What a node's network is in the kernel, taken away with nobody running: for a machine that is to be no node any more.
-//! Main function: [`remove`]. A data plane that runs takes away its own part; what is gone already is as good.
+//! Removes a node's networking state from the kernel while mesh is not running, when the machine leaves the cluster. A
+//! running data plane removes its own state. Anything that is already gone is ignored.
 
 use std::{io, path::Path};
 
@@ -14,14 +14,14 @@ use crate::{
     services::Nft,
 };
 
-/// Of any pod.
+/// An arbitrary valid pod MTU.
 const MTU: u32 = 1280;
 
-/// Removes pods' links and namespaces, the tunnels' device, routes, the addresses of DNS, and every rule of the packet filter. `ranges`
-/// are the node's pods'; `node` is what its data plane was told, if it wrote that down.
+/// Removes pod links and namespaces, the TUN device, routes, DNS addresses and all of mesh's nftables rules. `ranges`
+/// are the node's pod CIDRs. `node` is the data plane's saved configuration, if there is one.
 ///
 /// # Errors
-/// The first that the kernel refuses; all else was tried.
+/// Attempts every step and returns the first error.
 pub async fn remove(node: Option<NodeFacts>, ranges: Vec<IpNet>, state_dir: &Path) -> io::Result<()> {
     let nft = Nft::default();
     let mut ends = vec![
@@ -41,7 +41,7 @@ async fn dismantle(ranges: Vec<IpNet>, state_dir: &Path) -> io::Result<()> {
     if !state_dir.exists() {
         return Ok(());
     }
-    // Nothing is attached to it any more.
+    // The MTU is irrelevant because no pod will be attached.
     let config = PodNetworkConfig { ranges, state_dir: state_dir.to_owned(), mtu: MTU };
     let network = tokio::task::spawn_blocking(move || PodNetwork::open(config)).await.map_err(io::Error::other)?;
     network.map_err(io::Error::other)?.dismantle().await.map_err(io::Error::other)

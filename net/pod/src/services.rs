@@ -1,10 +1,11 @@
-//! Services in the kernel: from Services and EndpointSlices to one nftables table, change by change.
+//! The Service proxy: incrementally translates Services and EndpointSlices into one nftables table.
 //!
-//! [`Table`] is pure: it holds what is wanted and returns each change as a [`Batch`]. [`Proxy`] has [`Nft`] carry them out. Choice of
-//! endpoints: [`choose`]. A front (address, protocol, port) costs one element that names the chain and one
-//! per endpoint; a change of one Service touches its own elements only, and a packet costs one lookup.
+//! [`Table`] holds the desired state, does no I/O and returns each change as a [`Batch`]. [`Proxy`] applies batches
+//! with [`Nft`]. A frontend (address, protocol, port) costs one map element for its chain and one per endpoint. A
+//! change to a Service touches only its own elements, and a packet costs one lookup.
 //!
-//! IPv6 clients stick by a hash of their address, not for a time. Left out: node ports of loopback addresses.
+//! Session affinity for IPv6 clients uses a hash of the address and has no timeout. NodePorts on loopback addresses are
+//! not supported.
 
 pub(crate) mod batch;
 pub(crate) mod chain;

@@ -1,5 +1,7 @@
-//! Three nodes under load, of which one voter is down half of the time and another has a slow disk; a judge at the end. Nothing
-//! acknowledged may be lost: `cargo run --profile fast -p cluster --example away -- MINUTES`, with a built `mesh` in `MESH_BIN`.
+//! Runs three nodes under load while one voter is down half of the time and another has a slow disk, then checks that
+//! no acknowledged write was lost.
+//!
+//! Run `cargo run --profile fast -p cluster --example away -- MINUTES` with a built `mesh` in `MESH_BIN`.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -7,13 +9,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use cluster::{Cluster, Launch, Load, eventually};
 
-/// How long the voter is down, and then up.
+/// How long the voter stays down, and then up.
 const HALF: Duration = Duration::from_secs(60);
 
-/// How long writes may stop on a busy machine: with one voter down, the slow disk is in each quorum.
+/// How long writes may stall on a busy machine. With one voter down, every quorum includes the slow disk.
 const GAP_LIMIT: Duration = Duration::from_secs(60);
 
-/// How much longer each sync takes on the slow disk.
+/// The delay added to each sync on the slow disk.
 const SLOW: &str = r#"{"diskDelayMillis": 500}"#;
 
 /// The node with the slow disk.
@@ -31,38 +33,38 @@ fn main() -> ExitCode {
 
 fn run() -> Result<()> {
     let minutes: u64 =
-        std::env::args().nth(1).and_then(|word| word.parse().ok()).context("give a number of minutes")?;
+        std::env::args().nth(1).and_then(|word| word.parse().ok()).context("expected a number of minutes")?;
     let mut cluster = Cluster::start(3)?;
     limp(&mut cluster)?;
     let workload = cluster.work(Load { pause: Duration::from_millis(50), ..Load::default() })?;
     let (began, mut times) = (Instant::now(), 0);
     while began.elapsed() < Duration::from_secs(minutes * 60) {
-        // In turn a follower and whoever leads, but never the one whose disk is slow: that one stays in the quorum.
+        // Alternate between a follower and the leader, but never stop the slow node, so that it stays in the quorum.
         let leader = cluster.leader()?;
         let away = if leader != LIMPING && times % 2 == 0 {
             leader
         } else {
-            (0..3).find(|id| ![leader, LIMPING].contains(id)).context("no other")?
+            (0..3).find(|id| ![leader, LIMPING].contains(id)).context("no other node")?
         };
         cluster.nodes[away].kill9()?;
         let since = Instant::now();
         eventually("a write", GAP_LIMIT, || workload.written_since(since).checked_sub(1).context("none"))?;
         let gap = since.elapsed();
-        // awaited: time itself, for which it is down
+        // awaited: the downtime
         std::thread::sleep(HALF.saturating_sub(gap));
         let written = workload.written_since(since);
         cluster.restart(away)?;
         cluster.settle()?;
         times += 1;
         println!("{times}: n{} was down, first write after {gap:.1?}, {written} writes meanwhile", away + 1);
-        // awaited: time itself, for which all are up
+        // awaited: the time with all nodes up
         std::thread::sleep(HALF);
     }
     println!("{}", workload.finish()?);
     Ok(())
 }
 
-/// Restarts a node with a disk whose syncs take long.
+/// Restarts a node with slow disk syncs.
 fn limp(cluster: &mut Cluster) -> Result<()> {
     let hooks = cluster.root().join("hooks");
     std::fs::write(&hooks, SLOW)?;

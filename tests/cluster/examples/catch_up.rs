@@ -1,5 +1,6 @@
-//! A voter comes back to a state that no log can bring it, while everybody writes on:
-//! `cargo run --profile fast -p cluster --example catch_up -- MEGABYTES WRITERS`, with a built `mesh` in `MESH_BIN`.
+//! Measures how a voter catches up from a snapshot while writes continue.
+//!
+//! Run `cargo run --profile fast -p cluster --example catch_up -- MEGABYTES WRITERS` with a built `mesh` in `MESH_BIN`.
 
 use std::time::{Duration, Instant};
 
@@ -7,24 +8,24 @@ use anyhow::{Context, Result, ensure};
 use cluster::{Access, Cluster, Connection, Load, eventually};
 use serde_json::json;
 
-/// Bytes of one object of the state; an API server takes little more.
+/// The size of one object in bytes, close to the API server's limit.
 const OBJECT: usize = 1_000_000;
 
-/// How long one object may take.
+/// The timeout for writing one object.
 const WRITE_LIMIT: Duration = Duration::from_secs(30);
 
-/// How long the voter may need.
+/// How long the voter may take to catch up.
 const LIMIT: Duration = Duration::from_secs(900);
 
-/// Entries behind the leader's log with which a voter counts as there.
+/// The lag in log entries below which the voter has caught up.
 const LAG: u64 = 1000;
 
-/// The voter that is away.
+/// The voter that is stopped.
 const AWAY: usize = 2;
 
 fn main() -> Result<()> {
     let mut numbers = std::env::args().skip(1).map(|word| word.parse::<usize>());
-    let mut next = || numbers.next().and_then(Result::ok).context("give megabytes and writers");
+    let mut next = || numbers.next().and_then(Result::ok).context("expected two arguments: MEGABYTES WRITERS");
     let (megabytes, writers) = (next()?, next()?);
     let mut cluster = Cluster::start(3)?;
     cluster.nodes[AWAY].kill9()?;
@@ -35,7 +36,7 @@ fn main() -> Result<()> {
     let since = Instant::now();
     cluster.restart(AWAY)?;
     let name = cluster.nodes[AWAY].name.clone();
-    eventually("it has caught up", LIMIT, || {
+    eventually("the voter catches up", LIMIT, || {
         let status = cluster.nodes[cluster.leader()?].status()?;
         let members = status["members"].as_array().context("members")?;
         let lag = members.iter().find(|member| member["name"] == *name).and_then(|member| member["lag"].as_u64());
@@ -48,7 +49,7 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// Writes so much that stays.
+/// Stores this many megabytes of ConfigMaps.
 fn fill(cluster: &Cluster, megabytes: usize) -> Result<()> {
     let node = &cluster.nodes[0];
     let kubeconfig = node.command("kubeconfig").run()?.prints(&[])?;

@@ -1,4 +1,4 @@
-//! A client without any credentials, which kubectl never is: [`anonymous`]. HTTP/1.1 over TLS, trusting the cluster's CA.
+//! An HTTPS client that trusts the cluster's CA but sends no credentials, which kubectl cannot do.
 
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use crate::access::authority;
 use crate::http::{Reply, exchange};
 
-/// How long each read and write may take.
+/// The timeout for each read and write.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Sends one request as nobody. `kubeconfig` is where the CA is taken from; a server that it does not vouch for is an error.
+/// Sends one unauthenticated request. The server is verified against the CA in `kubeconfig`.
 ///
 /// # Errors
-/// Where the connection fails, the server's certificate is not the cluster's, or the answer is no HTTP.
+/// Fails if the connection fails, the server's certificate is not from the cluster's CA, or the response is not HTTP.
 pub fn anonymous(kubeconfig: &str, to: SocketAddr, method: &str, path: &str, body: &[u8]) -> Result<Reply> {
     let mut roots = RootCertStore::empty();
     roots.add(authority(kubeconfig)?)?;

@@ -1,5 +1,5 @@
-//! The `mesh` binary under test: what `MESH_BIN` names, else one built in the profile of the tests; and what is built beside
-//! it. Main functions: [`mesh`], [`hello`].
+//! Locates or builds the `mesh` binary under test and its helper binaries. `MESH_BIN` overrides the default, which is
+//! built in the tests' profile.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -8,46 +8,46 @@ use std::sync::OnceLock;
 
 use anyhow::{Context, Result, ensure};
 
-/// Hexadecimal digits of the hash in the name of a data plane's build.
+/// The number of hex digits in the data plane's build ID.
 const BUILD_DIGITS: usize = 16;
 
-/// The binary, built at most once per test process; cargo itself finds nothing to do the next time.
+/// Returns the `mesh` binary, running cargo at most once per test process.
 ///
 /// # Panics
-/// Where it cannot be built: no test can go on.
+/// Panics if it cannot be built.
 pub fn mesh() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
-    BINARY.get_or_init(|| find().expect("the mesh binary is there or can be built"))
+    BINARY.get_or_init(|| find().expect("the mesh binary exists or can be built"))
 }
 
-/// The example app, which lies beside `mesh` where all of the workspace was built.
+/// Returns the example app, building it unless it is next to `mesh`.
 ///
 /// # Errors
-/// Where it cannot be built.
+/// Fails if it cannot be built.
 pub fn hello() -> Result<PathBuf> {
     beside("hello")
 }
 
-/// What makes packages, likewise.
+/// Returns the package builder.
 ///
 /// # Errors
-/// Where it cannot be built.
+/// Fails if it cannot be built.
 pub fn packager() -> Result<PathBuf> {
     beside("packager")
 }
 
-/// The small driver of storage, likewise.
+/// Returns the test CSI driver.
 ///
 /// # Errors
-/// Where it cannot be built.
+/// Fails if it cannot be built.
 pub fn volume_driver() -> Result<PathBuf> {
     beside("csi-driver")
 }
 
-/// The small driver of devices, likewise.
+/// Returns the test DRA driver.
 ///
 /// # Errors
-/// Where it cannot be built.
+/// Fails if it cannot be built.
 pub fn device_driver() -> Result<PathBuf> {
     beside("dra-driver")
 }
@@ -63,22 +63,22 @@ fn beside(name: &str) -> Result<PathBuf> {
     Ok(beside)
 }
 
-/// Writes a copy of the binary whose data plane claims to be of another build, so that each replaces the other's.
+/// Writes a copy of the binary with a different data plane build ID, so that each replaces the other's data plane.
 ///
 /// # Errors
-/// Where the binary does not name its data plane's build, or the copy cannot be written.
+/// Fails if the binary contains no build ID or the copy cannot be written.
 pub fn of_another_build(copy: &Path) -> Result<()> {
     let mut bytes = std::fs::read(mesh())?;
     let version = concat!(env!("CARGO_PKG_VERSION"), "-").as_bytes();
     let named: Vec<usize> = (0..bytes.len()).filter(|at| names_build(&bytes[*at..], version)).collect();
-    ensure!(!named.is_empty(), "{} does not name the build of its data plane", mesh().display());
+    ensure!(!named.is_empty(), "{} contains no data plane build ID", mesh().display());
     named.into_iter().for_each(|at| bytes[at + version.len()..][..BUILD_DIGITS].rotate_left(1));
     std::fs::write(copy, bytes)?;
     std::fs::set_permissions(copy, std::fs::metadata(mesh())?.permissions())?;
     Ok(())
 }
 
-/// Whether the bytes begin with a build's name: the version and a hash.
+/// Returns whether the bytes start with a build ID: the version and a hash.
 fn names_build(bytes: &[u8], version: &[u8]) -> bool {
     let hash = bytes.strip_prefix(version).and_then(|rest| rest.get(..BUILD_DIGITS));
     hash.is_some_and(|hash| hash.iter().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f')))
@@ -96,7 +96,7 @@ fn find() -> Result<PathBuf> {
     Ok(target.join(&profile).join("mesh"))
 }
 
-/// `<target>/<profile>/deps/<test>` tells both.
+/// Extracts both from a path like `<target>/<profile>/deps/<test>`.
 fn target_and_profile(test: &Path) -> Option<(PathBuf, OsString)> {
     let profile = test.parent()?.parent()?;
     Some((profile.parent()?.to_owned(), profile.file_name()?.to_owned()))
@@ -109,7 +109,7 @@ fn build(target: &Path, profile: &std::ffi::OsStr, package: &str) -> Result<()> 
     command.args(["build", "--quiet", "-p", package, "--target-dir"]).arg(target).arg("--profile").arg(name);
     command.current_dir(env!("CARGO_MANIFEST_DIR"));
     let status = command.status().context("cannot run cargo")?;
-    ensure!(status.success(), "{package} does not build; set MESH_BIN to use what is built");
+    ensure!(status.success(), "{package} does not build; set MESH_BIN to use a prebuilt binary");
     Ok(())
 }
 
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_folder_of_a_test_tells_target_and_profile() {
+    fn derives_target_and_profile_from_path() {
         let found = target_and_profile(Path::new("/t/fast/deps/boot-1"));
         assert_eq!(found, Some(("/t".into(), "fast".into())));
     }

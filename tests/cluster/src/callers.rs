@@ -1,4 +1,4 @@
-//! Pods that call a Service all the time and note each call: [`Callers`]. They tell what a client within the cluster sees.
+//! Pods that call a Service continuously and log each call, to measure what in-cluster clients see.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,32 +7,32 @@ use anyhow::{Context, Result, ensure};
 
 use crate::{Kubectl, eventually};
 
-/// How long one call may take, unless told otherwise: a dead endpoint answers nothing, and the next call goes to another.
+/// The default timeout of one call. A dead endpoint does not respond, and the next call goes to another.
 const CALL_SECONDS: u32 = 1;
 
-/// How long the pods may take to run and call, on a busy machine.
+/// How long the pods may take to start calling on a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(90);
 
-/// Calls that are to be answered in a row before what failed counts as over.
+/// The number of consecutive successful calls that counts as recovery.
 const STEADY: usize = 40;
 
-/// One call: the machine's uptime when it began, in seconds, and whether it was answered.
+/// One call and its result.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Call {
-    /// Seconds since the machine started.
+    /// When the call started, in seconds of machine uptime.
     pub at: f64,
-    /// What the client exited with: 1 where it was told of a failure, such as an unknown name; 143 where nothing came in time.
+    /// The client's exit code: 1 for an error such as an unknown name, 143 for a timeout.
     pub exit: u8,
 }
 
 impl Call {
-    /// Whether an answer came in time.
+    /// Returns whether the call got a response in time.
     pub fn answered(&self) -> bool {
         self.exit == 0
     }
 }
 
-/// One pod a node, `caller-<node>`.
+/// One caller pod per node, named `caller-<node>`.
 #[derive(Debug)]
 pub struct Callers {
     nodes: Vec<String>,
@@ -40,18 +40,18 @@ pub struct Callers {
 }
 
 impl Callers {
-    /// Starts one on each of these nodes, and waits until each has been answered. They stay whatever their node's state.
+    /// Starts a caller on each node and waits until each has had a successful call. The pods tolerate all taints.
     ///
     /// # Errors
-    /// Where they do not run or are not answered.
+    /// Fails if the pods do not run or get no response.
     pub fn start(kubectl: &Kubectl, nodes: &[String], url: &str) -> Result<Self> {
         Self::start_with(kubectl, nodes, url, CALL_SECONDS)
     }
 
-    /// As [`Callers::start`], with callers that wait so many seconds for each answer.
+    /// Like [`Callers::start`], with a custom timeout per call.
     ///
     /// # Errors
-    /// As [`Callers::start`].
+    /// See [`Callers::start`].
     pub fn start_with(kubectl: &Kubectl, nodes: &[String], url: &str, seconds: u32) -> Result<Self> {
         let script = format!(
             "while true; do t=$(cut -d\" \" -f1 /proc/uptime); \
@@ -73,29 +73,29 @@ impl Callers {
     }
 
     fn are_answered(&self, kubectl: &Kubectl, nodes: &[String]) -> Result<()> {
-        eventually("every caller is answered", START_LIMIT, || {
+        eventually("every caller gets a response", START_LIMIT, || {
             let calls = self.calls(kubectl, nodes)?;
             let silent: Vec<_> = calls.iter().filter(|(_, calls)| !calls.iter().any(Call::answered)).collect();
-            ensure!(silent.is_empty(), "not answered: {silent:?}");
+            ensure!(silent.is_empty(), "no response: {silent:?}");
             Ok(())
         })
     }
 
-    /// A new caller in the place of a node's former one, which died with its machine; waits until it is answered.
+    /// Replaces a caller that died with its machine, and waits for a successful call.
     ///
     /// # Errors
-    /// As [`Callers::start`].
+    /// See [`Callers::start`].
     pub fn put_back(&self, kubectl: &Kubectl, node: &str) -> Result<()> {
         kubectl.prints(&format!("delete pod caller-{node} --force --grace-period=0"), "", &[])?;
         self.create(kubectl, node)?;
         self.are_answered(kubectl, &[node.to_owned()])
     }
 
-    /// Waits until each of these nodes' callers was answered many times in a row since then. Tells how long after it the last
-    /// call that failed began, in seconds; 0 where none did.
+    /// Waits until each node's caller has had many consecutive successes after `since`. Returns, by node, the seconds
+    /// from `since` to the start of the last failed call, or 0 if none failed.
     ///
     /// # Errors
-    /// Where that takes longer than `limit`.
+    /// Fails if recovery takes longer than `limit`.
     pub fn recovered(
         &self,
         kubectl: &Kubectl,
@@ -107,7 +107,7 @@ impl Callers {
             let calls = self.calls(kubectl, nodes)?;
             for (node, calls) in &calls {
                 let steady = calls.iter().rev().take_while(|call| call.answered() && call.at > since).count();
-                ensure!(steady >= STEADY, "{node}: {steady} answered in a row");
+                ensure!(steady >= STEADY, "{node}: {steady} consecutive successes");
             }
             Ok(calls)
         })?;
@@ -116,10 +116,10 @@ impl Callers {
         Ok(seen.into_iter().map(|(node, calls)| (node, last(calls).max(0.0))).collect())
     }
 
-    /// All calls from these nodes so far.
+    /// Returns all calls from these nodes so far.
     ///
     /// # Errors
-    /// Where a pod's output cannot be read.
+    /// Fails if a pod's log cannot be read.
     pub fn calls(&self, kubectl: &Kubectl, nodes: &[String]) -> Result<BTreeMap<String, Vec<Call>>> {
         let mut all = BTreeMap::new();
         for node in self.nodes.iter().filter(|node| nodes.contains(node)) {
@@ -130,7 +130,7 @@ impl Callers {
     }
 }
 
-/// A pod `<name>-<node>` with one container that stays on its node, whatever the node's state.
+/// Returns a single-container pod `<name>-<node>` that is pinned to the node and tolerates all taints.
 pub fn pod_on(node: &str, name: &str, mut container: serde_json::Value) -> serde_json::Value {
     container["name"] = "c".into();
     serde_json::json!({
@@ -149,10 +149,10 @@ fn call(line: &str) -> Option<Call> {
     Some(Call { at: at.parse().ok()?, exit: exit.parse().ok()? })
 }
 
-/// The machine's uptime, as calls tell it.
+/// Returns the machine's uptime in seconds, the clock that calls use.
 ///
 /// # Errors
-/// Where the kernel does not tell it.
+/// Fails if `/proc/uptime` cannot be read.
 pub fn uptime() -> Result<f64> {
     let text = std::fs::read_to_string("/proc/uptime")?;
     Ok(text.split(' ').next().context("/proc/uptime is empty")?.parse()?)
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_tells_when_a_call_began_and_how_it_ended() {
+    fn parses_call_log_line() {
         assert_eq!(call("12.50 0"), Some(Call { at: 12.5, exit: 0 }));
         assert_eq!(call("12.50 143"), Some(Call { at: 12.5, exit: 143 }));
         assert_eq!(call("sh: something"), None);

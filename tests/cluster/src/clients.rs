@@ -1,4 +1,4 @@
-//! The kubectl releases at hand: [`clients`].
+//! Finds the installed kubectl versions.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,22 +8,22 @@ use anyhow::{Context, Result};
 
 use crate::program::Program;
 
-/// Oldest minor version whose words are known: what README promises.
+/// The oldest supported minor version, as stated in the README.
 const OLDEST: u32 = 27;
 
-/// A kubectl.
+/// A kubectl binary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Client {
-    /// Its minor version: 27 is Kubernetes 1.27.
+    /// The minor version: 27 is Kubernetes 1.27.
     pub minor: u32,
-    /// The program.
+    /// The path of the binary.
     pub path: PathBuf,
 }
 
-/// The oldest and the newest kubectl of this machine; one where there is only one.
+/// Returns the oldest and newest kubectl on this machine, or the only one.
 ///
 /// # Panics
-/// Where there is none: `cargo xtask test` provides one.
+/// Panics if there is none. `cargo xtask test` provides one.
 pub fn clients() -> &'static [Client] {
     static CLIENTS: OnceLock<Vec<Client>> = OnceLock::new();
     CLIENTS.get_or_init(|| {
@@ -34,7 +34,8 @@ pub fn clients() -> &'static [Client] {
     })
 }
 
-/// Folders of the PATH, those that their kubectl really lies in, and where `cargo xtask test` unpacks one.
+/// Returns the directories to search: `PATH`, the targets of kubectl symlinks in it, and where `cargo xtask test`
+/// unpacks one.
 fn folders() -> Vec<PathBuf> {
     let mut folders: Vec<_> = std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect();
     let real = |folder: &PathBuf| Some(folder.join("kubectl").canonicalize().ok()?.parent()?.to_owned());
@@ -44,7 +45,7 @@ fn folders() -> Vec<PathBuf> {
     folders
 }
 
-/// By minor version: `kubectl.1.NN` by name, plain `kubectl` by what it says.
+/// Finds binaries by minor version. `kubectl.1.NN` is identified by name, and plain `kubectl` by its version output.
 fn search(folders: &[PathBuf]) -> BTreeMap<u32, PathBuf> {
     let mut found = BTreeMap::new();
     for entry in folders.iter().filter_map(|folder| std::fs::read_dir(folder).ok()).flatten().flatten() {

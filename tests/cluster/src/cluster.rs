@@ -1,4 +1,4 @@
-//! Several nodes that agree: [`Cluster`].
+//! A multi-node cluster on loopback.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,40 +11,40 @@ use crate::clients::clients;
 use crate::node::{Launch, Node};
 use crate::{Client, Kubectl, eventually};
 
-/// How long the quorum may take to change, on a busy machine.
+/// How long a quorum change may take on a busy machine.
 const QUORUM_LIMIT: Duration = Duration::from_secs(45);
 
-/// Several nodes that agree, and a folder with all they keep. Everything ends and goes on drop.
+/// A cluster of nodes and their temporary directory. Dropping it stops the nodes and deletes the directory.
 #[derive(Debug)]
 pub struct Cluster {
-    /// The nodes, the founder first.
+    /// The nodes, starting with the one that created the cluster.
     pub nodes: Vec<Node>,
-    /// The line that admits more nodes, as the founder printed it.
+    /// The join command that the first node printed.
     pub line: String,
     root: TempDir,
 }
 
 impl Cluster {
-    /// Founds a cluster and joins more nodes until `size` run, all are ready and the wanted number votes.
+    /// Creates a cluster of `size` nodes, and waits until all are ready and the voters are selected.
     ///
     /// # Errors
-    /// Where a node does not start, with its log.
+    /// Fails, with the node's log, if a node does not start.
     pub fn start(size: usize) -> Result<Self> {
         Self::start_in(tempfile::Builder::new().prefix("mesh-").tempdir()?, size)
     }
 
-    /// As [`Cluster::start`], in a folder that may hold the nodes' data directories (`n1`...) already.
+    /// Like [`Cluster::start`], in a directory that may already contain the nodes' data directories (`n1`, ...).
     ///
     /// # Errors
-    /// As [`Cluster::start`].
+    /// See [`Cluster::start`].
     pub fn start_in(root: TempDir, size: usize) -> Result<Self> {
         Self::start_with(root, size, "")
     }
 
-    /// As [`Cluster::start_in`], with more arguments for each node. A node that is restarted gets them no more.
+    /// Like [`Cluster::start_in`], with extra arguments for each node. They are not passed on restart.
     ///
     /// # Errors
-    /// As [`Cluster::start`].
+    /// See [`Cluster::start`].
     pub fn start_with(root: TempDir, size: usize, more: &str) -> Result<Self> {
         let mut founder = Node::new(root.path(), "n1")?;
         founder.launch(Launch::Up, more)?;
@@ -63,7 +63,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The folder with all that the cluster keeps.
+    /// Returns the cluster's temporary directory.
     pub fn root(&self) -> &Path {
         self.root.path()
     }
@@ -71,7 +71,7 @@ impl Cluster {
     /// Joins one more node and waits until it is ready.
     ///
     /// # Errors
-    /// Where it does not.
+    /// Fails if it does not become ready.
     pub fn grow(&mut self) -> Result<()> {
         let mut node = Node::new(self.root(), &format!("n{}", self.nodes.len() + 1))?;
         node.start(Launch::Join(&self.line))?;
@@ -80,26 +80,26 @@ impl Cluster {
         self.write_kubeconfigs()
     }
 
-    /// Starts a node that does not run; it goes on where it was.
+    /// Restarts a stopped node with its existing data.
     ///
     /// # Errors
-    /// Where it does not become ready.
+    /// Fails if it does not become ready.
     pub fn restart(&mut self, node: usize) -> Result<()> {
         let line = self.nodes[node].start(Launch::Up)?;
-        ensure!(line.contains("goes on in its cluster"), "restarted, the node said {line:?}");
+        ensure!(line.contains("restarted as a member"), "after the restart, the node printed {line:?}");
         self.nodes[node].ready()?;
         Ok(())
     }
 
-    /// Waits until all running nodes are ready and show the voters that the number of members wants.
+    /// Waits until all running nodes are ready and report the expected number of voters.
     ///
     /// # Errors
-    /// Where that takes too long.
+    /// Fails on timeout.
     pub fn settle(&self) -> Result<()> {
         for node in self.nodes.iter().filter(|node| node.runs()) {
             let members = node.ready()?["members"].as_array().map_or(0, Vec::len);
             let want = if members < 3 { 1 } else { 3 };
-            eventually(&format!("{want} voters as {} sees it", node.name), QUORUM_LIMIT, || {
+            eventually(&format!("{want} voters according to {}", node.name), QUORUM_LIMIT, || {
                 let status = node.status()?;
                 let voters = named(&status, "voter");
                 ensure!(voters.len() == want, "voters are {voters:?}");
@@ -110,35 +110,35 @@ impl Cluster {
         Ok(())
     }
 
-    /// The index of the leader, as a running node names it.
+    /// Returns the leader's index, as reported by a running node.
     ///
     /// # Errors
-    /// Where there is none for long.
+    /// Fails if no leader is elected in time.
     pub fn leader(&self) -> Result<usize> {
-        let asked = self.nodes.iter().find(|node| node.runs()).context("no node runs")?;
+        let asked = self.nodes.iter().find(|node| node.runs()).context("no node is running")?;
         eventually("a leader", QUORUM_LIMIT, || {
             let status = asked.status()?;
             let name = status["leader"].as_str().context("there is no leader")?;
-            self.nodes.iter().position(|node| node.runs() && node.name == name).context("it does not run")
+            self.nodes.iter().position(|node| node.runs() && node.name == name).context("the leader is not running")
         })
     }
 
-    /// kubectl of this release, talking to this node as the administrator.
+    /// Returns this kubectl version, connected to a node as the administrator.
     pub fn kubectl(&self, client: &Client, node: usize) -> Kubectl {
         Kubectl::new(client, self.root(), self.kubeconfig(&self.nodes[node]))
     }
 
-    /// The newest kubectl, talking to this node as the administrator.
+    /// Returns the newest kubectl, connected to a node as the administrator.
     pub fn newest(&self, node: usize) -> Kubectl {
         self.kubectl(&clients()[clients().len() - 1], node)
     }
 
-    /// Where a node's kubeconfig is.
+    /// Returns the path of a node's kubeconfig.
     pub fn kubeconfig(&self, node: &Node) -> PathBuf {
         self.root().join(format!("{}.kubeconfig", node.name))
     }
 
-    /// One kubeconfig for each node; a voter writes them all, since others hold no secrets.
+    /// Writes a kubeconfig for each node. A voter generates them all, because other members hold no keys.
     pub fn write_kubeconfigs(&self) -> Result<()> {
         for node in &self.nodes {
             let command = format!("kubeconfig --server https://{}", node.ports.api);
@@ -149,7 +149,7 @@ impl Cluster {
     }
 }
 
-/// Names of the members of a role in a status, sorted.
+/// Returns the sorted names of the members with a role in a status.
 pub fn named(status: &Value, role: &str) -> Vec<String> {
     let members = status["members"].as_array().map(Vec::as_slice).unwrap_or_default();
     let those = members.iter().filter(|member| member["role"] == role);

@@ -1,5 +1,5 @@
-//! One HTTPS connection that serves many requests, and streams: [`Connection`]. HTTP/1.1 (RFC 9112) as the API server speaks it.
-//! Leaves out trailers, redirects and compression.
+//! A keep-alive HTTP/1.1 (RFC 9112) connection to the API server over TLS, with streaming. Trailers, redirects and
+//! compression are not supported.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -11,52 +11,52 @@ use serde_json::Value;
 
 use crate::access::Access;
 
-/// Longest head of an answer, in bytes.
+/// The maximum size of a response's headers, in bytes.
 const HEAD_LIMIT: usize = 64 << 10;
 
-/// Longest body of an answer, or chunk of one, in bytes.
+/// The maximum size of a response body or chunk, in bytes.
 const BODY_LIMIT: usize = 64 << 20;
 
-/// How long a TCP connection may take: a machine that is there answers at once, one that is gone never does.
+/// The TCP connect timeout. A live machine responds at once, and a dead one never does.
 const CONNECT_LIMIT: Duration = Duration::from_millis(800);
 
-/// An answer.
+/// An HTTP response.
 #[derive(Clone, Debug)]
 pub struct Answer {
-    /// Its status code.
+    /// The status code.
     pub code: u16,
-    /// Names (lower case) and values of its head.
+    /// The headers, with lower-case names.
     pub head: Vec<(String, String)>,
-    /// Its body; empty where a stream follows.
+    /// The body. Empty for a stream.
     pub body: Vec<u8>,
 }
 
 impl Answer {
-    /// A field of the head.
+    /// Returns a header's value.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.head.iter().find(|(one, _)| one == name).map(|(_, value)| value.as_str())
     }
 
-    /// The body; null where it is no JSON.
+    /// Parses the body as JSON, or returns null.
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_default()
     }
 }
 
-/// A connection. After an error it is of no more use.
+/// An HTTPS connection. It cannot be used after an error.
 #[derive(Debug)]
 pub struct Connection {
     stream: BufReader<StreamOwned<ClientConnection, TcpStream>>,
     server: SocketAddr,
-    /// What of a stream was read and not yet returned.
+    /// Stream data that has been read but not yet returned.
     pending: Vec<u8>,
 }
 
 impl Connection {
-    /// Connects; `limit` bounds each later read and write.
+    /// Connects to a server. `limit` is the timeout for each later read and write.
     ///
     /// # Errors
-    /// Where the server does not answer or is not the cluster's.
+    /// Fails if the server does not respond or does not belong to the cluster.
     pub fn open(access: &Access, server: SocketAddr, limit: Duration) -> Result<Self> {
         let stream = TcpStream::connect_timeout(&server, CONNECT_LIMIT)?;
         stream.set_nodelay(true)?;
@@ -66,35 +66,35 @@ impl Connection {
         Ok(Self { stream, server, pending: Vec::new() })
     }
 
-    /// Sends a request and reads the whole answer.
+    /// Sends a request and reads the whole response.
     ///
     /// # Errors
-    /// Where the connection ends or stalls: whether the request was carried out is unknown then.
+    /// Fails if the connection closes or stalls. The request's outcome is then unknown.
     pub fn ask(&mut self, method: &str, path: &str, media: &str, body: &[u8]) -> Result<Answer> {
         self.send(method, path, media, body)?;
         let mut answer = self.read_head()?;
         let length = answer.header("content-length").map(str::parse::<usize>).transpose()?;
         match length {
             Some(length) => {
-                ensure!(length <= BODY_LIMIT, "a body of {length} bytes");
+                ensure!(length <= BODY_LIMIT, "the body is too large: {length} bytes");
                 answer.body.resize(length, 0);
                 self.stream.read_exact(&mut answer.body)?;
             }
             None if answer.header("transfer-encoding") == Some("chunked") => {
                 while let Some(chunk) = self.chunk()? {
                     answer.body.extend(chunk);
-                    ensure!(answer.body.len() <= BODY_LIMIT, "a body of more than {BODY_LIMIT} bytes");
+                    ensure!(answer.body.len() <= BODY_LIMIT, "the body exceeds {BODY_LIMIT} bytes");
                 }
             }
-            None => bail!("an answer of unknown length"),
+            None => bail!("the response has no known length"),
         }
         Ok(answer)
     }
 
-    /// Starts a stream whose lines [`Connection::line`] returns. An answer that is no stream is returned whole.
+    /// Starts a stream to be read with [`Connection::line`]. An error response is returned with its body.
     ///
     /// # Errors
-    /// As [`Connection::ask`].
+    /// See [`Connection::request`].
     pub fn follow(&mut self, path: &str) -> Result<Answer> {
         self.send("GET", path, "application/json", b"")?;
         let mut answer = self.read_head()?;
@@ -105,10 +105,10 @@ impl Connection {
         Ok(answer)
     }
 
-    /// The next line of a stream; `None` at its end.
+    /// Returns the stream's next line, or `None` at its end.
     ///
     /// # Errors
-    /// Where the connection ends or nothing comes within the limit.
+    /// Fails if the connection closes or the read times out.
     pub fn line(&mut self) -> Result<Option<Vec<u8>>> {
         loop {
             if let Some(end) = self.pending.iter().position(|byte| *byte == b'\n') {
@@ -119,7 +119,7 @@ impl Connection {
                 Some(chunk) => self.pending.extend(chunk),
                 None => return Ok(None),
             }
-            ensure!(self.pending.len() <= BODY_LIMIT, "a line of more than {BODY_LIMIT} bytes");
+            ensure!(self.pending.len() <= BODY_LIMIT, "a line exceeds {BODY_LIMIT} bytes");
         }
     }
 
@@ -144,7 +144,7 @@ impl Connection {
         loop {
             let line = self.head_line()?;
             bytes += line.len();
-            ensure!(bytes <= HEAD_LIMIT, "a head of more than {HEAD_LIMIT} bytes");
+            ensure!(bytes <= HEAD_LIMIT, "the headers exceed {HEAD_LIMIT} bytes");
             match line.split_once(':') {
                 Some((name, value)) => head.push((name.to_ascii_lowercase(), value.trim().to_owned())),
                 None => return Ok(Answer { code, head, body: Vec::new() }),
@@ -155,18 +155,18 @@ impl Connection {
     fn head_line(&mut self) -> Result<String> {
         let mut line = String::new();
         self.stream.by_ref().take(HEAD_LIMIT as u64).read_line(&mut line)?;
-        ensure!(line.ends_with('\n'), "the connection ended");
+        ensure!(line.ends_with('\n'), "the connection was closed");
         Ok(line.trim_end().to_owned())
     }
 
     fn chunk(&mut self) -> Result<Option<Vec<u8>>> {
         let line = self.head_line()?;
         let length = usize::from_str_radix(line.split(';').next().unwrap_or_default().trim(), 16);
-        let length = length.with_context(|| format!("no length of a chunk: {line:?}"))?;
-        ensure!(length <= BODY_LIMIT, "a chunk of {length} bytes");
+        let length = length.with_context(|| format!("invalid chunk length: {line:?}"))?;
+        ensure!(length <= BODY_LIMIT, "a chunk is too large: {length} bytes");
         let mut chunk = vec![0; length];
         self.stream.read_exact(&mut chunk)?;
-        ensure!(self.head_line()?.is_empty(), "a chunk of another length");
+        ensure!(self.head_line()?.is_empty(), "a chunk does not match its declared length");
         Ok((length > 0).then_some(chunk))
     }
 }

@@ -1,7 +1,7 @@
-//! The cluster of `docker-compose.yml` under an engine of the test's own: [`Compose`].
+//! Runs the cluster from `docker-compose.yml` on a private Docker daemon.
 //!
-//! The engine is that of Debian's packages; its base image is made from Debian's packages too, so that no registry is needed. Leaves out
-//! other engines.
+//! The daemon comes from Debian's packages, and the base image is built from them too, so no registry is needed. Other
+//! container engines are not supported.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,16 +13,16 @@ use tempfile::TempDir;
 
 use crate::{Ended, Program, eventually, mesh};
 
-/// The image that the Dockerfile starts from, for both of its stages.
+/// The base image of both Dockerfile stages.
 const BASE: &str = "debian:bookworm-slim";
 
-/// How long the engine may take to answer: it sets up a network first.
+/// How long the daemon may take to start. It sets up a network first.
 const ENGINE_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long making an image may take: packages are fetched.
+/// The timeout for building an image, which downloads packages.
 const BUILD_LIMIT: Duration = Duration::from_secs(240);
 
-/// An engine, and the project in it. Both are gone after drop.
+/// A Docker daemon and its Compose project. Both are removed on drop.
 #[derive(Debug)]
 pub struct Compose {
     root: TempDir,
@@ -31,55 +31,55 @@ pub struct Compose {
 }
 
 impl Compose {
-    /// Starts the engine, and builds the nodes' image from the binary under test.
+    /// Starts the daemon and builds the node image from the binary under test.
     ///
     /// # Errors
-    /// Where one of the programs is missing or fails.
+    /// Fails if a required tool is missing or fails.
     pub fn start(project: &str) -> Result<Self> {
         let root = tempfile::Builder::new().prefix("mesh-").tempdir()?;
         let engine = engine(root.path())?;
         let compose = Self { root, engine, project: project.into() };
-        eventually("the engine answers", ENGINE_LIMIT, || compose.docker("version").run()?.prints(&[]))?;
+        eventually("the Docker daemon responds", ENGINE_LIMIT, || compose.docker("version").run()?.prints(&[]))?;
         compose.import_base()?;
         compose.build()?;
         Ok(compose)
     }
 
-    /// A command of `docker`.
+    /// Returns a `docker` command.
     pub fn docker(&self, arguments: &str) -> Program {
         self.program("docker", arguments)
     }
 
-    /// Runs a command of `docker-compose` about the project.
+    /// Runs a `docker-compose` command on the project.
     ///
     /// # Errors
-    /// Where it fails.
+    /// Fails if the command fails.
     pub fn run(&self, arguments: &str) -> Result<String> {
         let program = self.program("docker-compose", "--project-name").arg(&self.project).arg("--file");
         let words = arguments.split(' ').fold(program.arg(workspace().join("docker-compose.yml")), Program::arg);
         words.limit(BUILD_LIMIT).run()?.prints(&[])
     }
 
-    /// `mesh chaos <arguments>` about a project of this engine.
+    /// Returns a `mesh chaos <arguments>` command for a project on this daemon.
     pub fn chaos(&self, project: &str, arguments: &str) -> Program {
         let program = Program::new(mesh(), &format!("chaos {arguments} --compose {project}"));
         program.env("DOCKER_HOST", format!("unix://{}", socket(self.root.path()).display()))
     }
 
-    /// A command within a node's container.
+    /// Runs a command in a node's container.
     ///
     /// # Errors
-    /// Where it does not end in time.
+    /// Fails on timeout.
     pub fn within(&self, node: &str, arguments: &str) -> Result<Ended> {
         self.docker(&format!("exec {} {arguments}", self.container(node))).run()
     }
 
-    /// The name of a node's container.
+    /// Returns the name of a node's container.
     pub fn container(&self, node: &str) -> String {
         format!("{}_{node}_1", self.project)
     }
 
-    /// A folder for the test's own files.
+    /// Returns a directory for the test's files.
     pub fn root(&self) -> &Path {
         self.root.path()
     }
@@ -92,7 +92,7 @@ impl Compose {
     fn import_base(&self) -> Result<()> {
         let (folder, tar) = (self.root.path().join("base"), self.root.path().join("base.tar"));
         let made = Program::new(Path::new("debootstrap"), "--variant=minbase bookworm").arg(&folder);
-        // As in Debian's own image, packages are not synced one by one: an image that breaks off is made anew.
+        // As in Debian's official image, dpkg skips fsync. An interrupted image is simply rebuilt.
         made.env("DPKG_FORCE", "unsafe-io").limit(BUILD_LIMIT).run()?.prints(&[])?;
         fs::write(folder.join("etc/dpkg/dpkg.cfg.d/image"), "force-unsafe-io\n")?;
         let packed = Program::new(Path::new("tar"), "-c -C").arg(&folder).arg("-f").arg(&tar).arg(".");
@@ -103,7 +103,7 @@ impl Compose {
 
     fn build(&self) -> Result<()> {
         let (source, place) = (mesh(), workspace().join("target/image/mesh"));
-        fs::create_dir_all(place.parent().context("a file has a folder")?)?;
+        fs::create_dir_all(place.parent().context("the path has a parent")?)?;
         Program::new(Path::new("strip"), "-o").arg(&place).arg(source).run()?.prints(&[])?;
         let build = self.docker(&format!("build --tag mesh --build-arg BUILDER={BASE}")).arg(workspace());
         build.run()?.prints(&[]).map(drop)
@@ -116,11 +116,11 @@ impl Drop for Compose {
             println!("{}", self.run("logs --tail 60").unwrap_or_else(|error| format!("no logs: {error:#}")));
         }
         if let Err(error) = self.run("down --volumes --timeout 10") {
-            println!("the project is not down: {error:#}");
+            println!("cannot stop the project: {error:#}");
         }
         let end = Command::new("kill").arg(self.engine.id().to_string()).status();
         if let Err(error) = end.and_then(|_| self.engine.wait()) {
-            println!("the engine did not end: {error}");
+            println!("the Docker daemon did not exit: {error}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! What a test does to a node of a [`Sandbox`]: it stands still, hears nobody, or loses packets. Main type: [`Direction`].
-//! Cuts are nftables rules in the node's own network namespace, so that the machine still reaches its API.
+//! Fault injection for [`Sandbox`] nodes: pauses, partitions and packet loss. Partitions are nftables rules in the
+//! node's network namespace, so the host can still reach its API.
 
 use std::fs;
 use std::net::IpAddr;
@@ -12,85 +12,85 @@ use nix::unistd::Pid;
 
 use crate::{Access, Program, Sandbox, eventually, mesh};
 
-/// Which packets a cut node loses.
+/// Which of a partitioned node's packets are dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// All.
+    /// All packets.
     Both,
-    /// Those to it: it is heard, and hears nothing.
+    /// Inbound packets. The node can send but not receive.
     In,
-    /// Those from it: it hears all, and is not heard.
+    /// Outbound packets. The node can receive but not send.
     Out,
 }
 
 impl Sandbox {
-    /// Where a node serves the API.
+    /// Returns administrator access to a node's API.
     ///
     /// # Errors
-    /// Where there is no such node.
+    /// Fails if the node does not exist.
     pub fn access(&self, node: &str) -> Result<Access> {
         let path = self.root().join(format!("{node}.kubeconfig"));
         Access::new(&fs::read_to_string(&path).with_context(|| path.display().to_string())?)
     }
 
-    /// The node that leads, as this one sees it.
+    /// Returns the leader according to a node.
     ///
     /// # Errors
-    /// Where it knows none, or does not run.
+    /// Fails if the node is not running or knows no leader.
     pub fn leader(&self, asked: &str) -> Result<String> {
         let said = self.on(asked, "status -o json").run()?.prints(&[])?;
         let status: serde_json::Value = serde_json::from_str(&said)?;
         Ok(status["leader"].as_str().context("there is no leader")?.to_owned())
     }
 
-    /// `mesh chaos <arguments>` about this cluster; returns what it prints.
+    /// Runs `mesh chaos <arguments>` on this cluster and returns its output.
     ///
     /// # Errors
-    /// Where it fails.
+    /// Fails if the command fails.
     pub fn chaos(&self, arguments: &str) -> Result<String> {
         Program::new(mesh(), &format!("chaos {arguments} --name {}", self.name)).run()?.prints(&[])
     }
 
-    /// The control process of a node stands still.
+    /// Pauses a node's control process with SIGSTOP.
     ///
     /// # Errors
-    /// Where it does not run.
+    /// Fails if it is not running.
     pub fn pause(&self, node: &str) -> Result<()> {
         Ok(kill(self.control(node)?, Signal::SIGSTOP)?)
     }
 
-    /// It goes on.
+    /// Resumes a paused control process.
     ///
     /// # Errors
-    /// Where it does not run.
+    /// Fails if it is not running.
     pub fn resume(&self, node: &str) -> Result<()> {
         Ok(kill(self.control(node)?, Signal::SIGCONT)?)
     }
 
-    /// The control process of a node is killed, at once; what it started lives on.
+    /// Kills a node's control process with SIGKILL. The processes it started keep running.
     ///
     /// # Errors
-    /// Where it does not run.
+    /// Fails if it is not running.
     pub fn control_kill(&self, node: &str) -> Result<()> {
         Ok(kill(self.control(node)?, Signal::SIGKILL)?)
     }
 
-    /// SIGTERM to the control process of a node, and waits until it has ended.
+    /// Sends SIGTERM to a node's control process and waits for it to exit.
     ///
     /// # Errors
-    /// Where it does not run, or does not end within `limit`.
+    /// Fails if it is not running or does not exit within `limit`.
     pub fn stop(&self, node: &str, limit: Duration) -> Result<()> {
         kill(self.control(node)?, Signal::SIGTERM)?;
-        eventually(&format!("the end of {node}"), limit, || {
-            ensure!(self.control(node).is_err(), "it runs");
+        eventually(&format!("{node} exits"), limit, || {
+            ensure!(self.control(node).is_err(), "still running");
             Ok(())
         })
     }
 
-    /// Cuts a node off from these others. Packets vanish where they arrive, so that nobody's sending fails.
+    /// Partitions a node from `others`. Packets are dropped at the receiver, so no send fails.
     ///
     /// # Errors
-    /// Where nft refuses.
+    /// Fails if nft fails.
     pub fn cut(&self, node: &str, others: &[String], direction: Direction) -> Result<()> {
         if direction != Direction::Out {
             let addresses: Vec<String> = others.iter().map(|other| self.ip(other)).collect::<Result<_>>()?;
@@ -103,23 +103,23 @@ impl Sandbox {
         Ok(())
     }
 
-    /// A node loses this share of the packets that reach it.
+    /// Drops this percentage of a node's inbound packets.
     ///
     /// # Errors
-    /// Where nft refuses.
+    /// Fails if nft fails.
     pub fn lose(&self, node: &str, percent: u8) -> Result<()> {
         self.drop(node, &format!("numgen random mod 100 < {percent}"))
     }
 
-    /// Takes all cuts and losses away; no matter where there are none.
+    /// Removes all partitions and packet loss, if there are any.
     ///
     /// # Errors
-    /// Where nft refuses.
+    /// Fails if nft fails.
     pub fn mend(&self) -> Result<()> {
         self.names().iter().try_for_each(|node| self.nft(node, "table inet fault {}\ndelete table inet fault\n"))
     }
 
-    /// One more rule about what reaches a node.
+    /// Adds a rule that drops a node's matching inbound packets.
     fn drop(&self, node: &str, which: &str) -> Result<()> {
         self.nft(
             node,
@@ -137,7 +137,7 @@ impl Sandbox {
         Ok(ip.to_string())
     }
 
-    /// The process that runs on this node's data directory.
+    /// Finds the control process that uses this node's data directory.
     fn control(&self, node: &str) -> Result<Pid> {
         let dir = self.home(node).join("data").display().to_string();
         let mut found = Vec::new();

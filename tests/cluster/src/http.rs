@@ -1,5 +1,5 @@
-//! Plain HTTP/1.1 to `kubectl proxy`, for what kubectl itself does not send: [`request`]. RFC 9112.
-//! Leaves out keep-alive and trailers.
+//! A plain HTTP/1.1 (RFC 9112) client for sending requests through `kubectl proxy` that kubectl itself cannot.
+//! Keep-alive and trailers are not supported.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -7,19 +7,19 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-/// An answer.
+/// A raw HTTP response.
 #[derive(Debug)]
 pub struct Reply {
-    /// Its status code.
+    /// The status code.
     pub code: u16,
-    /// Head and body, chunked as they came.
+    /// The headers and body as received, without decoding chunks.
     pub text: String,
 }
 
-/// Sends one request; `limit` bounds each read and write.
+/// Sends one request. `limit` is the timeout for each read and write.
 ///
 /// # Errors
-/// Where the connection fails or the answer is no HTTP.
+/// Fails if the connection fails or the response is not HTTP.
 pub fn request(to: SocketAddr, method: &str, path: &str, body: &[u8], limit: Duration) -> Result<Reply> {
     let mut stream = TcpStream::connect_timeout(&to, limit)?;
     stream.set_read_timeout(Some(limit))?;
@@ -27,7 +27,7 @@ pub fn request(to: SocketAddr, method: &str, path: &str, body: &[u8], limit: Dur
     exchange(&mut stream, to, method, path, body)
 }
 
-/// Sends one request on a connection and reads the answer to its end.
+/// Sends one request on a connection and reads the response until EOF.
 pub(crate) fn exchange(
     stream: &mut (impl Read + Write),
     to: SocketAddr,
@@ -41,7 +41,7 @@ pub(crate) fn exchange(
          Accept: application/json\r\nContent-Length: {length}\r\n\r\n"
     );
     stream.write_all(head.as_bytes())?;
-    // A server may answer a body that is too large before it has read it.
+    // The server may reject an oversized body before it has read all of it.
     let _ = stream.write_all(body);
     let mut answer = Vec::new();
     let read = stream.read_to_end(&mut answer);

@@ -1,4 +1,4 @@
-//! kubectl with a home of its own: [`Kubectl`].
+//! Runs kubectl with a private home directory.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -11,13 +11,13 @@ use anyhow::{Context, Result, bail};
 use crate::Client;
 use crate::program::{Ended, Program};
 
-/// Lines of a following kubectl that may wait for the test.
+/// The number of output lines buffered for a long-running kubectl.
 const LINES: usize = 1024;
 
-/// How long a following kubectl may take to print what a test waits for.
+/// How long to wait for an expected line from a long-running kubectl.
 const LINE_LIMIT: Duration = Duration::from_secs(30);
 
-/// A kubectl release, a kubeconfig, and a folder to write its caches to.
+/// A kubectl binary with its kubeconfig and cache directory.
 #[derive(Clone, Debug)]
 pub struct Kubectl {
     program: PathBuf,
@@ -28,34 +28,34 @@ pub struct Kubectl {
 }
 
 impl Kubectl {
-    /// Everything it writes goes below `root`; releases and kubeconfigs share no cache.
+    /// Creates a kubectl that writes only under `root`. Each version and kubeconfig has its own cache.
     pub fn new(client: &Client, root: &Path, kubeconfig: PathBuf) -> Self {
         let user = kubeconfig.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         let home = root.join(format!("home-{}-{user}", client.minor));
         Self { program: client.path.clone(), minor: client.minor, home, kubeconfig, more: Vec::new() }
     }
 
-    /// Its minor version.
+    /// Returns the minor version.
     pub fn minor(&self) -> u32 {
         self.minor
     }
 
-    /// The same with another variable in its environment.
+    /// Adds an environment variable.
     #[must_use]
     pub fn env(mut self, name: &str, value: &str) -> Self {
         self.more.push((name.into(), value.into()));
         self
     }
 
-    /// What is to be run; blanks split arguments outside of single quotes.
+    /// Returns a command. Arguments are split at whitespace outside single quotes.
     pub fn program(&self, arguments: &str) -> Program {
         self.with_settings(Program::new(&self.program, arguments))
     }
 
-    /// A line for the shell, in which `kubectl` is this one.
+    /// Returns a shell command in which `kubectl` is this binary.
     ///
     /// # Errors
-    /// Where no link to it can be made.
+    /// Fails if the symlink cannot be created.
     pub fn shell(&self, line: &str) -> Result<Program> {
         let folder = self.home.join("bin");
         std::fs::create_dir_all(&folder)?;
@@ -76,38 +76,38 @@ impl Kubectl {
         self.more.iter().fold(program, |program, (name, value)| program.env(name, value))
     }
 
-    /// Runs it to its end.
+    /// Runs kubectl to completion.
     ///
     /// # Errors
-    /// Where it does not end in time.
+    /// Fails on timeout.
     pub fn run(&self, arguments: &str, input: &str) -> Result<Ended> {
         self.program(arguments).input(input).run()
     }
 
-    /// Runs it; it must succeed and print all of `parts` (and no `!part`).
+    /// Runs kubectl and expects success, with all `parts` (and no `!part`) in its output.
     ///
     /// # Errors
-    /// Where it does not.
+    /// Fails otherwise.
     pub fn prints(&self, arguments: &str, input: &str, parts: &[&str]) -> Result<String> {
         self.run(arguments, input)?.prints(parts)
     }
 
-    /// Runs it; it must fail and complain of all of `parts` (and no `!part`).
+    /// Runs kubectl and expects failure, with all `parts` (and no `!part`) in its error output.
     ///
     /// # Errors
-    /// Where it does not.
+    /// Fails otherwise.
     pub fn refuses(&self, arguments: &str, input: &str, parts: &[&str]) -> Result<String> {
         self.run(arguments, input)?.refuses(parts)
     }
 
-    /// Starts a kubectl that goes on printing: `get -w`, `proxy`.
+    /// Starts a long-running kubectl, such as `get -w` or `proxy`.
     ///
     /// # Errors
-    /// Where it does not start.
+    /// Fails if it does not start.
     pub fn follow(&self, arguments: &str) -> Result<Following> {
         let mut child = self.program(arguments).spawn()?;
         let (sender, lines) = sync_channel(LINES);
-        let stdout = child.stdout.take().context("it has no output")?;
+        let stdout = child.stdout.take().context("stdout is not piped")?;
         std::thread::spawn(move || {
             for line in BufReader::new(stdout).lines().map_while(Result::ok) {
                 if sender.send(line).is_err() {
@@ -119,7 +119,7 @@ impl Kubectl {
     }
 }
 
-/// A kubectl that goes on printing; killed on drop.
+/// A long-running kubectl. It is killed on drop.
 #[derive(Debug)]
 pub struct Following {
     child: Child,
@@ -127,10 +127,10 @@ pub struct Following {
 }
 
 impl Following {
-    /// Waits for a line that holds `part`.
+    /// Waits for a line that contains `part`.
     ///
     /// # Errors
-    /// Where it does not come in time, or the program ends before; tells the lines that came instead.
+    /// Fails, listing the other lines, on timeout or if kubectl exits first.
     pub fn says(&self, part: &str) -> Result<String> {
         let deadline = Instant::now() + LINE_LIMIT;
         let mut others = Vec::new();
@@ -138,7 +138,7 @@ impl Following {
             match self.lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
                 Ok(line) if line.contains(part) => return Ok(line),
                 Ok(line) => others.push(line),
-                Err(why) => bail!("did not say {part:?} ({why}), but {others:?}"),
+                Err(why) => bail!("did not print {part:?} ({why}); it printed {others:?}"),
             }
         }
     }
@@ -146,7 +146,7 @@ impl Following {
 
 impl Drop for Following {
     fn drop(&mut self) {
-        // It may have ended already.
+        // It may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -1,8 +1,10 @@
-//! Real `mesh` processes on loopback, driven by real kubectl: the harness of the tests beside it.
+//! The harness for end-to-end tests, which run real `mesh` processes and drive them with kubectl.
 //!
-//! Main types: [`Cluster`] without pods, [`Sandbox`] with pods (root, containerd). A test file holds few tests of many [`Steps`], since a cluster costs seconds and each test
-//! may run in a process of its own. Everything waited for has a limit; everything started ends on drop, and a test that
-//! fails prints the logs of its nodes. Leaves out real machines.
+//! [`Cluster`] runs on loopback without pods. [`Sandbox`] runs pods and needs root and containerd. A test file has few
+//! tests with many [`Steps`], because starting a cluster takes seconds and each test may run in its own process.
+//!
+//! Every wait has a timeout, every process is stopped on drop, and a failing test prints its nodes' logs. Tests on real
+//! machines are out of scope.
 
 mod access;
 mod anonymous;

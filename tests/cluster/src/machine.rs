@@ -1,5 +1,5 @@
-//! A fresh Debian machine with systemd, in namespaces of this one: [`Machine`]. What installs and removes packages there is Debian's own
-//! tools. Its kernel is the host's; leaves out reboots.
+//! A fresh Debian system with systemd, running in namespaces on this host. Packages are installed and removed with
+//! Debian's own tools. It shares the host's kernel and cannot reboot.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -10,25 +10,25 @@ use tempfile::TempDir;
 
 use crate::{Kubectl, Program, clients, eventually};
 
-/// Puts the machine together, and becomes its first process.
+/// The script that assembles the machine and becomes its init process.
 const BOOT: &str = include_str!("machine/boot.sh");
 
-/// What the base system has besides what is essential: what every Debian server has.
+/// The non-essential packages that every Debian server has.
 const PACKAGES: &str = "--include=systemd,systemd-sysv,dbus,ca-certificates,iproute2";
 
-/// How long making the base system may take: packages are fetched.
+/// The timeout for building the base system, which downloads packages.
 const BASE_LIMIT: Duration = Duration::from_secs(400);
 
-/// How long it may take to boot.
+/// The boot timeout.
 const BOOT_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long installing may take: what the package needs is fetched.
+/// The timeout for an installation, which downloads dependencies.
 const INSTALL_LIMIT: Duration = Duration::from_secs(240);
 
-/// Its network, a /24; the host is the first in it, the machine the second.
+/// The machine's /24 network. The host has the first address and the machine the second.
 const NETWORK: &str = "10.91.7";
 
-/// One machine. It is gone after drop.
+/// A running machine. It is removed on drop.
 #[derive(Debug)]
 pub struct Machine {
     name: String,
@@ -37,10 +37,10 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Boots it; the name is the test's own. The base system is made once, and kept in `target`.
+    /// Boots a machine with a name unique to the test. The base system is built once and cached in `target`.
     ///
     /// # Errors
-    /// Where one of the programs is missing, or systemd does not get there.
+    /// Fails if a required tool is missing or systemd does not start.
     pub fn boot(name: &str) -> Result<Self> {
         let (base, root) = (base()?, tempfile::Builder::new().prefix("mesh-").tempdir()?);
         let name = format!("m-{name}");
@@ -59,18 +59,18 @@ impl Machine {
         Ok(machine)
     }
 
-    /// A line for its shell, as root.
+    /// Returns a shell command that runs as root in the machine.
     ///
     /// # Errors
-    /// Where it does not run.
+    /// Fails if the machine is not running.
     pub fn run(&self, line: &str) -> Result<Program> {
         self.enter("--net", line)
     }
 
-    /// Copies a file to the same name in `/root`, and returns its path there.
+    /// Copies a file to the machine's `/root` and returns its path there.
     ///
     /// # Errors
-    /// Where it cannot be copied.
+    /// Fails if the copy fails.
     pub fn copy(&self, file: &Path) -> Result<String> {
         let place = format!("/root/{}", file.file_name().context("a file has a name")?.to_string_lossy());
         let there = PathBuf::from(format!("/proc/{}/root{place}", self.first()?));
@@ -78,26 +78,26 @@ impl Machine {
         Ok(place)
     }
 
-    /// `apt-get ARGUMENTS`, by the host's way to Debian's packages.
+    /// Runs `apt-get ARGUMENTS`, using the host's network to reach Debian's packages.
     ///
     /// # Errors
-    /// Where it fails.
+    /// Fails if the command fails.
     pub fn apt(&self, arguments: &str) -> Result<String> {
         let line = format!("DEBIAN_FRONTEND=noninteractive apt-get -o Dpkg::Use-Pty=0 -qq {arguments}");
         self.enter("", &line)?.limit(INSTALL_LIMIT).run()?.prints(&[])
     }
 
-    /// The newest kubectl, with the kubeconfig that its node gives.
+    /// Returns the newest kubectl with the kubeconfig of the machine's node.
     ///
     /// # Errors
-    /// Where the node gives none.
+    /// Fails if the node provides no kubeconfig.
     pub fn kubectl(&self) -> Result<Kubectl> {
         let path = self.root.path().join("kubeconfig");
         std::fs::write(&path, self.run("mesh kubeconfig")?.run()?.prints(&["server"])?)?;
         Ok(Kubectl::new(&clients()[clients().len() - 1], self.root.path(), path))
     }
 
-    /// A folder for the test's own files.
+    /// Returns a directory for the test's files.
     pub fn root(&self) -> &Path {
         self.root.path()
     }
@@ -109,11 +109,11 @@ impl Machine {
         Ok(program.arg(path).arg("HOME=/root").arg("sh").arg("-c").arg(line))
     }
 
-    /// Its first process, as the host counts.
+    /// Returns the host PID of the machine's init process.
     fn first(&self) -> Result<String> {
         let id = self.boot.id();
         let children = std::fs::read_to_string(format!("/proc/{id}/task/{id}/children"))?;
-        Ok(children.split_whitespace().next().context("it has not booted yet")?.to_owned())
+        Ok(children.split_whitespace().next().context("the machine has not booted yet")?.to_owned())
     }
 }
 
@@ -124,15 +124,15 @@ impl Drop for Machine {
         {
             println!("--- journal of {}\n{}", self.name, said.stdout);
         }
-        // With its first process go all others, and with them its mounts and its cable.
+        // Killing init kills all other processes, which removes the mounts and the network link.
         if let Err(error) = self.boot.kill().and_then(|()| self.boot.wait()) {
-            println!("{} did not end: {error}", self.name);
+            println!("{} did not exit: {error}", self.name);
         }
         clear(&self.name);
     }
 }
 
-/// Removes what outlives the processes.
+/// Removes the network namespace and cgroups, which outlive the processes.
 fn clear(name: &str) {
     let _ = Command::new("ip").args(["netns", "delete", name]).stderr(Stdio::null()).status();
     let groups = "find /sys/fs/cgroup -depth -type d -path \"*/$0*\" -exec rmdir {} + 2> /dev/null";
@@ -142,12 +142,12 @@ fn clear(name: &str) {
         ensure!(left.stdout.is_empty(), "{}", String::from_utf8_lossy(&left.stdout));
         Ok(())
     };
-    if let Err(error) = eventually("its control groups are empty", BOOT_LIMIT, emptied) {
+    if let Err(error) = eventually("the machine's cgroups are empty", BOOT_LIMIT, emptied) {
         println!("{error:#}");
     }
 }
 
-/// A Debian as `debootstrap` makes it.
+/// Returns a base system built by `debootstrap`.
 fn base() -> Result<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/debian");
     let (base, unfinished) = (folder.join("bookworm"), folder.join(format!("unfinished-{}", std::process::id())));
@@ -157,7 +157,7 @@ fn base() -> Result<PathBuf> {
         let made = made.arg(&unfinished).env("DPKG_FORCE", "unsafe-io").limit(BASE_LIMIT).run();
         made.context("debootstrap is needed: apt-get install -y debootstrap")?.prints(&[])?;
         std::fs::write(unfinished.join("etc/dpkg/dpkg.cfg.d/unsafe-io"), "force-unsafe-io\n")?;
-        // Nobody sits before it, and its network is there.
+        // The machine has no console user, and its network is already configured.
         for unit in ["console-getty", "systemd-firstboot", "systemd-networkd-wait-online"] {
             let unit = unfinished.join(format!("etc/systemd/system/{unit}.service"));
             std::os::unix::fs::symlink("/dev/null", unit)?;

@@ -1,4 +1,4 @@
-//! A disk that is soon full: [`SmallDisk`].
+//! A small file system for disk-full tests.
 
 use std::path::{Path, PathBuf};
 
@@ -9,10 +9,10 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Mounts it on a folder, which is made.
+    /// Creates the directory and mounts the tmpfs on it.
     ///
     /// # Errors
-    /// Where this user may not mount, or the folder cannot be made.
+    /// Fails without permission to mount, or if the directory cannot be created.
     pub fn mount(path: &Path, bytes: u64) -> std::io::Result<Self> {
         std::fs::create_dir_all(path)?;
         let options = format!("size={bytes},mode=700");
@@ -20,10 +20,10 @@ impl SmallDisk {
         Ok(Self(path.to_owned()))
     }
 
-    /// Makes it larger or smaller.
+    /// Changes the size.
     ///
     /// # Errors
-    /// Where the system refuses.
+    /// Fails if the remount fails.
     pub fn resize(&self, bytes: u64) -> std::io::Result<()> {
         let options = format!("size={bytes}");
         Ok(mount(Some("tmpfs"), &self.0, Some("tmpfs"), MsFlags::MS_REMOUNT, Some(options.as_str()))?)
@@ -32,7 +32,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Lazily: a node that is being killed may still hold files.
+        // Unmount lazily, because a node that is being killed may still have files open.
         let _ = umount2(&self.0, MntFlags::MNT_DETACH);
     }
 }

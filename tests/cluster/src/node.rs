@@ -1,4 +1,4 @@
-//! One `mesh` process with its ports, data directory and log: [`Node`].
+//! One `mesh` process with its ports, data directory and log.
 
 use std::fs::{File, OpenOptions};
 use std::io::{BufRead, BufReader, Write};
@@ -17,16 +17,16 @@ use crate::ports::{Ports, reserve};
 use crate::program::{Program, without_settings};
 use crate::{eventually, mesh};
 
-/// How long a node may take to say that it is up, on a busy machine.
+/// How long a node may take to start on a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long a node may take to end after SIGTERM: it drains requests for up to 10 s.
+/// How long a node may take to exit after SIGTERM. It drains requests for up to 10 s.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 
-/// Lines of a node's output that may wait for the test; more are only logged.
+/// The number of output lines buffered for the test. Further lines are only logged.
 const LINES: usize = 256;
 
-/// Lines of a log that a failed test shows.
+/// The number of log lines that a failed test shows.
 const SHOWN_LINES: usize = 80;
 
 /// How a node is started.
@@ -34,18 +34,18 @@ const SHOWN_LINES: usize = 80;
 pub enum Launch<'a> {
     /// `mesh up`.
     Up,
-    /// The line that `mesh up` or `mesh token create` printed.
+    /// The join command that `mesh up` or `mesh token create` printed.
     Join(&'a str),
 }
 
 /// A node, running or not. Killed on drop.
 #[derive(Debug)]
 pub struct Node {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Its data directory.
+    /// The data directory.
     pub dir: PathBuf,
-    /// Where it listens.
+    /// The listen addresses.
     pub ports: Ports,
     log: PathBuf,
     process: Option<Process>,
@@ -58,26 +58,26 @@ struct Process {
 }
 
 impl Node {
-    /// A node that does not run yet; keeps its files below `root`.
+    /// Creates a stopped node whose files are under `root`.
     ///
     /// # Errors
-    /// Where no port is free.
+    /// Fails if no port is free.
     pub fn new(root: &Path, name: &str) -> Result<Self> {
         let (dir, log) = (root.join(name), root.join(format!("{name}.log")));
         Ok(Self { name: name.into(), dir, ports: reserve()?, log, process: None })
     }
 
-    /// What starts this node, for a test of how that fails: it must be [`Program::run`] to its end.
+    /// Returns the command that starts this node, for tests of startup failures. Run it with [`Program::run`].
     pub fn program(&self, launch: Launch<'_>, more: &str) -> Program {
         self.arguments(launch, more).into_iter().fold(Program::new(mesh(), ""), Program::arg).limit(START_LIMIT)
     }
 
-    /// Starts it and returns at once.
+    /// Starts the node without waiting.
     ///
     /// # Errors
-    /// Where it runs already, or cannot be run.
+    /// Fails if it is already running or cannot be spawned.
     pub fn launch(&mut self, launch: Launch<'_>, more: &str) -> Result<()> {
-        ensure!(self.process.is_none(), "{} runs already", self.name);
+        ensure!(self.process.is_none(), "{} is already running", self.name);
         let log = OpenOptions::new().create(true).append(true).open(&self.log)?;
         let mut command = Command::new(mesh());
         command.args(self.arguments(launch, more)).stdin(Stdio::null());
@@ -91,10 +91,10 @@ impl Node {
         Ok(())
     }
 
-    /// Starts it and waits until it says that it is up; returns the line that says so.
+    /// Starts the node, waits until it reports that it is up, and returns that line.
     ///
     /// # Errors
-    /// As [`Node::launch`], or where it ends instead.
+    /// Fails like [`Node::launch`], or if the node exits instead.
     pub fn start(&mut self, launch: Launch<'_>) -> Result<String> {
         self.launch(launch, "")?;
         let part = match launch {
@@ -122,74 +122,74 @@ impl Node {
         arguments
     }
 
-    /// Waits for a line on its standard output that holds `part`.
+    /// Waits for a line on standard output that contains `part`.
     ///
     /// # Errors
-    /// Where it does not come in time, or the process ends before.
+    /// Fails on timeout or if the process exits first.
     pub fn says(&self, part: &str) -> Result<String> {
-        let process = self.process.as_ref().with_context(|| format!("{} does not run", self.name))?;
-        let lines = process.lines.lock().expect("nobody panics holding it");
+        let process = self.process.as_ref().with_context(|| format!("{} is not running", self.name))?;
+        let lines = process.lines.lock().expect("the lock is not poisoned");
         let deadline = Instant::now() + START_LIMIT;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             match lines.recv_timeout(left) {
                 Ok(line) if line.contains(part) => return Ok(line),
                 Ok(_) => {}
-                Err(why) => bail!("{} did not say {part:?} ({why}): {}", self.name, self.log()),
+                Err(why) => bail!("{} did not print {part:?} ({why}): {}", self.name, self.log()),
             }
         }
     }
 
-    /// A command about this node: `mesh <arguments> --data-dir ...`.
+    /// Returns the command `mesh <arguments> --data-dir ...` for this node.
     pub fn command(&self, arguments: &str) -> Program {
         Program::new(mesh(), arguments).arg("--data-dir").arg(&self.dir)
     }
 
-    /// What `mesh status -o json` says, once the node is ready.
+    /// Waits until the node is ready and returns `mesh status -o json`.
     ///
     /// # Errors
-    /// Where it is not within a minute.
+    /// Fails if it is not ready within a minute.
     pub fn ready(&self) -> Result<Value> {
         let said = self.command("status --wait 60 -o json").limit(START_LIMIT * 2).run()?.prints(&[])?;
         Ok(serde_json::from_str(&said)?)
     }
 
-    /// What `mesh status -o json` says now.
+    /// Returns the current `mesh status -o json`.
     ///
     /// # Errors
-    /// Where the node does not run.
+    /// Fails if the node is not running.
     pub fn status(&self) -> Result<Value> {
         Ok(serde_json::from_str(&self.command("status -o json").run()?.prints(&[])?)?)
     }
 
-    /// Whether the process was started and not stopped by the test.
+    /// Returns whether the test has started the process and not stopped it.
     pub fn runs(&self) -> bool {
         self.process.is_some()
     }
 
-    /// `kill -9`, and waits until it is gone.
+    /// Kills the node with SIGKILL and waits for it to exit.
     ///
     /// # Errors
-    /// Where it does not run.
+    /// Fails if it is not running.
     pub fn kill9(&mut self) -> Result<()> {
-        let mut process = self.process.take().with_context(|| format!("{} does not run", self.name))?;
+        let mut process = self.process.take().with_context(|| format!("{} is not running", self.name))?;
         process.child.kill()?;
         process.child.wait()?;
         Ok(())
     }
 
-    /// SIGSTOP: it stands still, with all its connections open.
+    /// Pauses the node with SIGSTOP. Its connections stay open.
     ///
     /// # Errors
-    /// Where it does not run.
+    /// Fails if it is not running.
     pub fn pause(&self) -> Result<()> {
         self.signal(Signal::SIGSTOP)
     }
 
-    /// SIGCONT.
+    /// Resumes the node with SIGCONT.
     ///
     /// # Errors
-    /// Where it does not run.
+    /// Fails if it is not running.
     pub fn resume(&self) -> Result<()> {
         self.signal(Signal::SIGCONT)
     }
@@ -199,21 +199,21 @@ impl Node {
     /// # Errors
     /// If the node is not running, or `prlimit` fails.
     pub fn limit_memory(&self, bytes: u64) -> Result<()> {
-        let process = self.process.as_ref().with_context(|| format!("{} does not run", self.name))?;
+        let process = self.process.as_ref().with_context(|| format!("{} is not running", self.name))?;
         let arguments = format!("--pid {} --data={bytes} --core=0", process.child.id());
         Program::new(Path::new("prlimit"), &arguments).run()?.prints(&[])?;
         Ok(())
     }
 
     fn signal(&self, signal: Signal) -> Result<()> {
-        let process = self.process.as_ref().with_context(|| format!("{} does not run", self.name))?;
+        let process = self.process.as_ref().with_context(|| format!("{} is not running", self.name))?;
         Ok(kill(Pid::from_raw(i32::try_from(process.child.id())?), signal)?)
     }
 
-    /// SIGTERM, and waits until it has ended by itself.
+    /// Sends SIGTERM and waits for the node to exit.
     ///
     /// # Errors
-    /// Where it does not end in time, or not with success.
+    /// Fails if it does not exit successfully in time.
     pub fn stop(&mut self) -> Result<()> {
         self.signal(Signal::SIGTERM)?;
         let status = self.ended()?;
@@ -221,20 +221,20 @@ impl Node {
         Ok(())
     }
 
-    /// Waits until it has ended by itself.
+    /// Waits for the node to exit by itself.
     ///
     /// # Errors
-    /// Where it does not in time.
+    /// Fails on timeout.
     pub fn ended(&mut self) -> Result<ExitStatus> {
-        let process = self.process.as_mut().with_context(|| format!("{} does not run", self.name))?;
+        let process = self.process.as_mut().with_context(|| format!("{} is not running", self.name))?;
         let child = &mut process.child;
-        let look = || child.try_wait()?.context("it runs");
-        let status = eventually("the end of a node", STOP_LIMIT, look)?;
+        let look = || child.try_wait()?.context("still running");
+        let status = eventually("the node exits", STOP_LIMIT, look)?;
         self.process = None;
         Ok(status)
     }
 
-    /// The end of its log.
+    /// Returns the last lines of the node's log.
     pub fn log(&self) -> String {
         let text = std::fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<_> = text.lines().collect();
@@ -245,7 +245,7 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         if self.process.is_some() {
-            // It may have ended already.
+            // It may have exited already.
             let _ = self.kill9();
         }
         if std::thread::panicking() {
@@ -254,10 +254,10 @@ impl Drop for Node {
     }
 }
 
-/// Logs each line and offers it to the test.
+/// Writes each line to the log and offers it to the test.
 fn copy(stdout: ChildStdout, mut log: File, lines: &SyncSender<String>) {
     for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-        // Logging is for people; a test that waits for a line gets it all the same.
+        // A failed log write must not stop the test from getting the line.
         let _ = writeln!(log, "{line}");
         let _ = lines.try_send(line);
     }

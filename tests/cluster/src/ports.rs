@@ -1,4 +1,4 @@
-//! Ports that no other test uses: [`reserve`].
+//! Allocates ports that no other test uses.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, Write};
@@ -7,26 +7,25 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use anyhow::{Context, Result, bail};
 use nix::fcntl::{Flock, FlockArg};
 
-/// Where ports are taken from: below what systems give to outgoing connections, so that a node that restarts finds its
-/// own free.
+/// The range is below the ephemeral ports, so a restarting node finds its ports free.
 const RANGE: std::ops::Range<u16> = 21_000..31_000;
 
-/// Holds the next port to try; all tests of this machine share it.
+/// The file that holds the next port to try. All tests on this machine share it.
 const COUNTER: &str = "mesh-test-ports";
 
-/// Where one node listens.
+/// One node's listen addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ports {
-    /// UDP.
+    /// The UDP control address.
     pub control: SocketAddr,
-    /// TCP.
+    /// The TCP API address.
     pub api: SocketAddr,
 }
 
-/// A node's ports: free now, and given to no other test until the whole range has been.
+/// Reserves free ports for a node. They are not handed out again until the range wraps around.
 ///
 /// # Errors
-/// Where all are taken.
+/// Fails if all ports are in use.
 pub fn reserve() -> Result<Ports> {
     let path = std::env::temp_dir().join(COUNTER);
     let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
@@ -43,7 +42,7 @@ pub fn reserve() -> Result<Ports> {
             return Ok(ports);
         }
     }
-    bail!("no port of {RANGE:?} is free")
+    bail!("no port in {RANGE:?} is free")
 }
 
 fn local(port: u16) -> SocketAddr {
@@ -65,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_gets_the_same_ports() {
+    fn reservations_do_not_overlap() {
         assert_ne!(reserve().unwrap(), reserve().unwrap());
     }
 }

@@ -1,4 +1,4 @@
-//! A program that runs, says something and ends, within a limit. Main types: [`Program`] and [`Ended`].
+//! Runs a command with a timeout and checks its output.
 
 use std::ffi::OsStr;
 use std::fmt;
@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
-/// How long a program may run unless said otherwise: several times what the slowest takes on a busy machine.
+/// The default timeout: several times what the slowest command takes on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Most of an output that a message shows, in bytes.
+/// The maximum length of output shown in a message.
 const SHOWN: usize = 4000;
 
-/// What is to be run.
+/// A command to run.
 #[derive(Debug)]
 pub struct Program {
     command: Command,
@@ -24,11 +24,11 @@ pub struct Program {
     limit: Duration,
 }
 
-/// What came of it.
+/// The exit code and output of a finished command.
 #[derive(Debug)]
 pub struct Ended {
     line: String,
-    /// Exit code; `None` where a signal ended it.
+    /// The exit code, or `None` if a signal killed it.
     pub code: Option<i32>,
     /// Standard output.
     pub stdout: String,
@@ -37,7 +37,7 @@ pub struct Ended {
 }
 
 impl Program {
-    /// A program and its arguments, which `words` splits.
+    /// Creates a command. `arguments` is split at whitespace outside single quotes.
     pub fn new(path: &Path, arguments: &str) -> Self {
         let mut command = Command::new(path);
         command.args(words(arguments));
@@ -45,55 +45,55 @@ impl Program {
         Self { command, input: Vec::new(), limit: LIMIT }
     }
 
-    /// One more argument, as it stands.
+    /// Adds one argument without splitting it.
     #[must_use]
     pub fn arg(mut self, argument: impl AsRef<OsStr>) -> Self {
         self.command.arg(argument);
         self
     }
 
-    /// A variable of its environment.
+    /// Sets an environment variable.
     #[must_use]
     pub fn env(mut self, name: &str, value: impl AsRef<OsStr>) -> Self {
         self.command.env(name, value);
         self
     }
 
-    /// What it reads from standard input.
+    /// Sets the standard input.
     #[must_use]
     pub fn input(mut self, input: impl Into<Vec<u8>>) -> Self {
         self.input = input.into();
         self
     }
 
-    /// How long it may run.
+    /// Sets the timeout.
     #[must_use]
     pub fn limit(mut self, limit: Duration) -> Self {
         self.limit = limit;
         self
     }
 
-    /// Starts it with its output going to the caller.
+    /// Starts the command with its output piped to the caller.
     ///
     /// # Errors
-    /// Where it does not start.
+    /// Fails if it does not start.
     pub fn spawn(mut self) -> Result<Child> {
         self.command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let program = PathBuf::from(self.command.get_program());
         self.command.spawn().with_context(|| format!("cannot run {}", program.display()))
     }
 
-    /// Runs it to its end.
+    /// Runs the command to completion.
     ///
     /// # Errors
-    /// Where it does not start, or runs past its limit; it is killed then.
+    /// Fails if it does not start or times out. On timeout it is killed.
     pub fn run(mut self) -> Result<Ended> {
         let line = self.line();
         self.command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = self.command.spawn().with_context(|| format!("cannot run `{line}`"))?;
         let (mut stdin, input) = (child.stdin.take(), std::mem::take(&mut self.input));
         std::thread::spawn(move || {
-            // A program that does not read its input closes it: nothing to tell.
+            // A program may close its input without reading it, which is not an error.
             stdin.as_mut().map(|stdin| stdin.write_all(&input))
         });
         let (stdout, stderr) = (drain(child.stdout.take()), drain(child.stderr.take()));
@@ -101,7 +101,7 @@ impl Program {
             child.kill()?;
             child.wait()?;
             let said = stderr.recv_timeout(LIMIT).unwrap_or_default();
-            bail!("`{line}` ran longer than {:?}; it said: {}", self.limit, shown(&said));
+            bail!("`{line}` ran longer than {:?}; stderr: {}", self.limit, shown(&said));
         };
         let stderr = stderr.recv_timeout(self.limit).with_context(|| format!("`{line}` kept its error output open"))?;
         let code = child.wait()?.code();
@@ -115,41 +115,41 @@ impl Program {
     }
 }
 
-/// Reads a pipe to its end on a thread of its own.
+/// Reads a pipe to EOF on a separate thread.
 fn drain(pipe: Option<impl Read + Send + 'static>) -> Receiver<String> {
     let (sender, receiver) = channel();
     std::thread::spawn(move || {
         let mut bytes = Vec::new();
         if let Some(mut pipe) = pipe {
-            // What was read before an error is worth showing.
+            // Keep what was read before an error.
             let _ = pipe.read_to_end(&mut bytes);
         }
-        // Nobody waits any longer for a program past its limit.
+        // The receiver is gone if the program timed out.
         let _ = sender.send(String::from_utf8_lossy(&bytes).into_owned());
     });
     receiver
 }
 
 impl Ended {
-    /// What a program that succeeded printed, when that holds all of `parts`; `!part` must be missing.
+    /// Expects success and returns stdout, which must contain all `parts` and no `!part`.
     ///
     /// # Errors
-    /// Telling what ran and what it said.
+    /// Fails otherwise, showing the command and its output.
     pub fn prints(self, parts: &[&str]) -> Result<String> {
         ensure!(self.code == Some(0), "failed: {self}");
         let missing = missing(&self.stdout, parts);
-        ensure!(missing.is_empty(), "its output should hold {missing:?}: {self}");
+        ensure!(missing.is_empty(), "stdout should contain {missing:?}: {self}");
         Ok(self.stdout)
     }
 
-    /// What a program that failed complained of, when that holds all of `parts`; `!part` must be missing.
+    /// Expects failure and returns stderr, which must contain all `parts` and no `!part`.
     ///
     /// # Errors
-    /// Telling what ran and what it said.
+    /// Fails otherwise, showing the command and its output.
     pub fn refuses(self, parts: &[&str]) -> Result<String> {
         ensure!(self.code.is_some_and(|code| code != 0), "should have failed: {self}");
         let missing = missing(&self.stderr, parts);
-        ensure!(missing.is_empty(), "its error should hold {missing:?}: {self}");
+        ensure!(missing.is_empty(), "stderr should contain {missing:?}: {self}");
         Ok(self.stderr)
     }
 }
@@ -157,13 +157,13 @@ impl Ended {
 impl fmt::Display for Ended {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { line, code, stdout, stderr } = self;
-        write!(f, "`{}` ended with {code:?}", shown(line))?;
+        write!(f, "`{}` exited with {code:?}", shown(line))?;
         write!(f, "\n--- stdout\n{}\n--- stderr\n{}", shown(stdout), shown(stderr))
     }
 }
 
-/// Takes from a program's environment what would set a node: `MESH_BIN` and whatever a developer's shell has; and what
-/// tells it that its output goes to systemd's journal, as it does not.
+/// Removes the `MESH_*` variables, which would configure a node, and `JOURNAL_STREAM`, because the output does not go
+/// to the journal.
 pub(crate) fn without_settings(command: &mut Command) {
     let settings = std::env::vars_os().map(|(name, _)| name);
     let ours = settings.filter(|name| name.to_string_lossy().starts_with("MESH_") || *name == "JOURNAL_STREAM");
@@ -187,7 +187,7 @@ fn shown(text: &str) -> String {
     }
 }
 
-/// Splits at blanks, but not within single quotes.
+/// Splits at whitespace outside single quotes.
 fn words(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     let (mut word, mut quoted) = (None::<String>, false);
@@ -210,12 +210,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_split_at_blanks_outside_of_quotes() {
+    fn splits_at_whitespace_outside_quotes() {
         assert_eq!(words("get  cm a --x='b c' ''"), ["get", "cm", "a", "--x=b c", ""]);
     }
 
     #[test]
-    fn output_is_read_and_judged() {
+    fn captures_and_checks_output() {
         let run = |script: &str| Program::new(Path::new("sh"), "-c").arg(script).input("in").run().unwrap();
         assert_eq!(run("cat").prints(&["in", "!out"]).unwrap(), "in");
         run("echo bad >&2; exit 3").refuses(&["bad"]).unwrap();
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_past_its_limit_is_killed() {
+    fn kills_program_on_timeout() {
         let late = Program::new(Path::new("cat"), "/dev/zero").limit(Duration::from_millis(10));
         let never = Program::new(Path::new("tail"), "-f /dev/null").limit(Duration::from_millis(10));
         drop(late);

@@ -1,7 +1,8 @@
-//! A README's commands and what it says they print: both are tested, so that neither can drift. Main function: [`commands`].
+//! Parses a README's commands and their documented output, so that tests keep both accurate.
 //!
-//! In ```` ```console ```` blocks a line after `$ ` is for the shell; those below it, up to the next, are its output. There `...` stands
-//! for any text, alone on a line for any lines, and blanks for any number of blanks. Nothing below it: whatever it prints.
+//! In a ```` ```console ```` block, a line starting with `$ ` is a shell command, and the lines up to the next command
+//! are its output. In the output, `...` matches any text, or any lines if it is alone on a line, and whitespace matches
+//! any whitespace. If no output is shown, any output is accepted.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,33 +11,33 @@ use anyhow::{Result, ensure};
 
 use crate::{Kubectl, eventually};
 
-/// How long until a cluster is what a README says of it, on a busy machine.
+/// How long the cluster may take to reach the documented state on a busy machine.
 const BECOMES: Duration = Duration::from_secs(90);
 
-/// What a command line that only looks has in it; it is run until it prints what it should.
+/// Substrings that mark a read-only command, which is retried until its output matches.
 const LOOKS: &[&str] = &[" get ", " describe ", " logs ", " exec ", "curl "];
 
-/// How the output of a command that is to fail begins.
+/// The prefixes of the output of a command that is expected to fail.
 const COMPLAINTS: &[&str] = &["Error from server", "error: "];
 
-/// All that one says that fails because the answer is no.
+/// The whole output of a command that fails with a negative answer.
 const NO: &str = "no";
 
-/// How it ends where the command ran in a pod.
+/// The last line of a command that failed inside a pod.
 const FAILED_THERE: &str = "command terminated with exit code";
 
-/// What stands for any text.
+/// The wildcard.
 const ANY: &str = "...";
 
-/// A line for the shell, and what it prints.
+/// A shell command and its documented output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
-    /// As it stands there.
+    /// The command as written.
     pub line: String,
     output: Vec<String>,
 }
 
-/// The commands of a README, in order.
+/// Returns a README's commands in order.
 pub fn commands(readme: &str) -> Vec<Command> {
     let mut commands: Vec<Command> = Vec::new();
     let mut within = false;
@@ -54,21 +55,21 @@ pub fn commands(readme: &str) -> Vec<Command> {
 }
 
 impl Command {
-    /// Runs it in this folder; one that only looks, until it prints what it should.
+    /// Runs the command in a directory. A read-only command is retried until its output matches.
     ///
     /// # Errors
-    /// Where it does not.
+    /// Fails if the output does not match.
     pub fn run(&self, kubectl: &Kubectl, folder: &Path) -> Result<()> {
         if LOOKS.iter().any(|look| self.line.contains(look)) {
-            return eventually("what the README shows", BECOMES, || self.once(kubectl, folder));
+            return eventually("the output matches the README", BECOMES, || self.once(kubectl, folder));
         }
         self.once(kubectl, folder)
     }
 
-    /// Whether this is what it should print; nothing below it: whatever it does.
+    /// Checks output against the documented output, if there is any.
     ///
     /// # Errors
-    /// Where it is not.
+    /// Fails if it does not match.
     pub fn fits(&self, said: &str) -> Result<()> {
         let said: Vec<&str> = said.lines().collect();
         let shown: Vec<&str> = self.output.iter().map(String::as_str).collect();
@@ -83,7 +84,7 @@ impl Command {
     }
 
     fn once(&self, kubectl: &Kubectl, folder: &Path) -> Result<()> {
-        // Both outputs, as people see them.
+        // Merge stdout and stderr, as a terminal does.
         let line = format!("cd {} && {{ {} 2>&1; }}", folder.display(), self.line);
         let ended = kubectl.shell(&line)?.limit(BECOMES * 2).run()?;
         let fails = self.fails();
@@ -125,14 +126,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_stand_in_console_blocks() {
+    fn parses_commands_from_console_blocks() {
         let found = commands("# a\n```console\n$ one\nsays\n...\n$ two\n```\n$ no\n```sh\n$ no\n```\n");
         let one = Command { line: "one".into(), output: vec!["says".into(), "...".into()] };
         assert_eq!(found, [one, Command { line: "two".into(), output: vec![] }]);
     }
 
     #[test]
-    fn dots_stand_for_any_text() {
+    fn ellipsis_matches_any_text() {
         let check = |shown: &str, said: &str, expect: bool| {
             let (shown, said): (Vec<_>, Vec<_>) = (shown.lines().collect(), said.lines().collect());
             assert_eq!(lines_fit(&shown, &said), expect, "{shown:?} {said:?}");

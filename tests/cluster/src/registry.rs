@@ -1,5 +1,5 @@
-//! A registry with one private image: Debian's `docker-registry` in the network namespace of a node, where it is on loopback and may be
-//! spoken to without TLS. Main type: [`Registry`]. The image is laid into its folder, for a pusher would be a client of its own.
+//! A private image registry: Debian's `docker-registry` on a node's loopback interface, where TLS is not required.
+//! Images are written directly to its storage, which avoids a push client.
 
 mod tokens;
 
@@ -14,16 +14,16 @@ use testkit::image::Image;
 use crate::Program;
 use tokens::Tokens;
 
-/// Who may have its images; the last is the password's hash.
+/// The registry's user, password and password hash.
 const USER: &str = "mesh";
 const PASSWORD: &str = "open-sesame";
 const PASSWORD_HASH: &str = "$2y$05$abcdefghijklmnopqrstuutXu9KzOt.1yBoZUeFWoT/914/JfszCO";
 
-/// Where they are, as their node sees them: the one that wants the password, and the one that wants a token.
+/// The node-local addresses of the basic-auth registry and the token-auth registry.
 const ADDRESS: &str = "127.0.0.1:5000";
 const ADDRESS_WITH_TOKENS: &str = "127.0.0.1:5002";
 
-/// A running registry; ends on drop.
+/// A running registry. It is stopped on drop.
 #[derive(Debug)]
 pub struct Registry {
     folder: PathBuf,
@@ -33,10 +33,10 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// Starts one for the node of this network namespace that asks each client for the password. It takes a moment to listen.
+    /// Starts a basic-auth registry in a node's network namespace. It takes a moment to start listening.
     ///
     /// # Errors
-    /// Where there is no program for it.
+    /// Fails if it cannot be spawned.
     pub fn start(folder: &Path, namespace: &str) -> Result<Self> {
         let folder = folder.join("registry");
         fs::create_dir_all(&folder)?;
@@ -46,10 +46,10 @@ impl Registry {
         Ok(Self { folder, address: ADDRESS, process, tokens: None })
     }
 
-    /// Starts one that sends clients to a token server, which asks for the password.
+    /// Starts a registry that redirects clients to a token server, which checks the password.
     ///
     /// # Errors
-    /// As [`Registry::start`].
+    /// See [`Registry::start`].
     pub fn start_with_tokens(folder: &Path, namespace: &str) -> Result<Self> {
         let folder = folder.join("registry-with-tokens");
         fs::create_dir_all(&folder)?;
@@ -61,20 +61,20 @@ impl Registry {
         Ok(Self { folder, address: ADDRESS_WITH_TOKENS, process, tokens: Some(tokens) })
     }
 
-    /// The scopes that its token server has given tokens for.
+    /// Returns the scopes that the token server has issued tokens for.
     pub fn tokens_given(&self) -> Vec<String> {
         self.tokens.as_ref().map(Tokens::given).unwrap_or_default()
     }
 
-    /// What `kubectl create secret docker-registry` takes for it.
+    /// Returns the server, user and password for `kubectl create secret docker-registry`.
     pub fn credentials(&self) -> [&'static str; 3] {
         [self.address, USER, PASSWORD]
     }
 
-    /// Gives it an image, as `<address>/<repository>:<tag>`.
+    /// Stores an image as `<address>/<repository>:<tag>`.
     ///
     /// # Errors
-    /// Where its folder cannot be written.
+    /// Fails if the registry's directory cannot be written.
     pub fn put(&self, repository: &str, tag: &str, image: Image) -> Result<()> {
         let layout = self.folder.join("layout");
         fs::create_dir_all(&layout)?;
@@ -103,13 +103,13 @@ impl Registry {
 
 impl Drop for Registry {
     fn drop(&mut self) {
-        // It may have ended already.
+        // It may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 }
 
-/// `guard`: who may have its images, as its settings say that.
+/// Starts the registry. `auth` is the `auth` section of its configuration.
 fn serve(folder: &Path, namespace: &str, address: &str, guard: &str) -> Result<Child> {
     let at = folder.display();
     let config = format!(
@@ -124,6 +124,6 @@ fn serve(folder: &Path, namespace: &str, address: &str, guard: &str) -> Result<C
 }
 
 fn write(path: &Path, bytes: &[u8]) -> Result<()> {
-    fs::create_dir_all(path.parent().context("a folder")?)?;
+    fs::create_dir_all(path.parent().context("the path has a parent")?)?;
     Ok(fs::write(path, bytes)?)
 }

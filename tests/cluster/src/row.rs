@@ -1,4 +1,4 @@
-//! Tests as tables: a command line of kubectl and what it must print. Main type: [`Row`].
+//! Table-driven kubectl tests: a command line and its expected output.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use anyhow::{Context, Result};
 
 use crate::{Kubectl, eventually};
 
-/// How long what a row waits for may take on a busy machine.
+/// How long a retried case may take on a busy machine.
 const BECOMES: Duration = Duration::from_secs(60);
 
-/// One command. `NS` in its texts stands for the namespace of the run.
+/// One test case. `NS` in its strings is replaced with the run's namespace.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
     arguments: &'static str,
@@ -26,36 +26,36 @@ enum How {
     Refuses,
 }
 
-/// A command that prints these parts.
+/// A command that must print these parts.
 pub const fn row(arguments: &'static str, parts: &'static [&'static str]) -> Row {
     Row { arguments, input: "", parts, since: 0, how: How::Prints }
 }
 
-/// Clients before this minor version ask for what Kubernetes serves no longer.
+/// A command that is skipped for clients before this minor version, which use APIs that Kubernetes no longer serves.
 pub const fn since(minor: u32, arguments: &'static str, parts: &'static [&'static str]) -> Row {
     Row { since: minor, ..row(arguments, parts) }
 }
 
-/// A command that reads this.
+/// A command with standard input.
 pub const fn with(arguments: &'static str, input: &'static str, parts: &'static [&'static str]) -> Row {
     Row { input, ..row(arguments, parts) }
 }
 
-/// A command that prints these parts sooner or later.
+/// A command that is retried until it prints these parts.
 pub const fn becomes(arguments: &'static str, parts: &'static [&'static str]) -> Row {
     Row { how: How::Becomes, ..row(arguments, parts) }
 }
 
-/// A command that fails, and complains of these parts.
+/// A command that must fail with these parts in its error.
 pub const fn refuses(arguments: &'static str, input: &'static str, parts: &'static [&'static str]) -> Row {
     Row { input, how: How::Refuses, ..row(arguments, parts) }
 }
 
 impl Row {
-    /// Runs it in this namespace, where the client's release can do it.
+    /// Runs the case in a namespace, unless the client is too old.
     ///
     /// # Errors
-    /// Where it does not do what it must.
+    /// Fails if the result is not as expected.
     pub fn run(&self, kubectl: &Kubectl, namespace: &str) -> Result<()> {
         if kubectl.minor() < self.since {
             return Ok(());
@@ -67,7 +67,7 @@ impl Row {
         let done = match self.how {
             How::Prints => kubectl.prints(&arguments, &input, &parts),
             How::Refuses => kubectl.refuses(&arguments, &input, &parts),
-            How::Becomes => eventually("its output", BECOMES, || kubectl.prints(&arguments, &input, &parts)),
+            How::Becomes => eventually("the expected output", BECOMES, || kubectl.prints(&arguments, &input, &parts)),
         };
         done.map(drop).with_context(|| self.arguments)
     }

@@ -1,4 +1,4 @@
-//! Nodes that run pods: [`Sandbox`], a cluster of `mesh dev` with containerds of its own.
+//! A `mesh dev` cluster whose nodes run pods, each with its own containerd.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,45 +11,46 @@ use testkit::image::Image;
 use crate::clients::clients;
 use crate::{Client, Kubectl, Program, mesh};
 
-/// The image that tests run: a shell and the usual programs.
+/// The test image, with a shell and the usual utilities.
 pub const BUSYBOX: &str = "mesh.test/busybox:1";
 
-/// How long a sandbox may take to start or go, on a busy machine.
+/// How long a sandbox may take to start or stop on a busy machine.
 const SANDBOX_LIMIT: Duration = Duration::from_secs(150);
 
-/// Lines of each log that a failed test shows.
+/// The number of lines of each log that a failed test shows.
 const SHOWN_LINES: usize = 60;
 
-/// A cluster whose nodes run pods. Everything ends and goes on drop.
+/// A cluster whose nodes run pods. It is removed on drop.
 #[derive(Debug)]
 pub struct Sandbox {
-    /// Its name; the nodes are `node-1`...
+    /// The cluster's name. Its nodes are `node-1`, `node-2` and so on.
     pub name: String,
     nodes: usize,
     root: TempDir,
 }
 
 impl Sandbox {
-    /// Starts nodes and imports [`BUSYBOX`] on each. The name is the test's own: what a killed run left is removed first.
+    /// Starts the nodes and imports [`BUSYBOX`] on each. The name must be unique to the test; leftovers of a killed run
+    /// are removed first.
     ///
     /// # Errors
-    /// Where a node does not become ready, with the end of its log.
+    /// Fails, with the end of its log, if a node does not become ready.
     pub fn start(name: &str, nodes: usize) -> Result<Self> {
         Self::start_with(mesh(), name, nodes)
     }
 
-    /// As [`Sandbox::start`], founded with IPv6 beside IPv4.
+    /// Like [`Sandbox::start`], with IPv4 and IPv6.
     ///
     /// # Errors
-    /// As [`Sandbox::start`].
+    /// See [`Sandbox::start`].
     pub fn dual_stack(name: &str, nodes: usize) -> Result<Self> {
         Self::start_as(mesh(), name, nodes, " --dual-stack")
     }
 
-    /// As [`Sandbox::start`], with nodes that run another binary; what is started later runs the one under test.
+    /// Like [`Sandbox::start`], with another binary. Nodes that are started later run the binary under test.
     ///
     /// # Errors
-    /// As [`Sandbox::start`].
+    /// See [`Sandbox::start`].
     pub fn start_with(binary: &Path, name: &str, nodes: usize) -> Result<Self> {
         Self::start_as(binary, name, nodes, "")
     }
@@ -67,21 +68,21 @@ impl Sandbox {
         Ok(sandbox)
     }
 
-    /// The nodes' names.
+    /// Returns the node names.
     pub fn names(&self) -> Vec<String> {
         (1..=self.nodes).map(|number| format!("node-{number}")).collect()
     }
 
-    /// Runs `mesh dev <arguments>`; returns what it prints.
+    /// Runs `mesh dev <arguments>` and returns its output.
     ///
     /// # Errors
-    /// Where it fails.
+    /// Fails if the command fails.
     pub fn dev(&self, arguments: &str) -> Result<String> {
         let program = Program::new(mesh(), &format!("dev {arguments} --name {}", self.name));
         program.limit(SANDBOX_LIMIT).run()?.prints(&[])
     }
 
-    /// A command of `mesh` about this node.
+    /// Returns a `mesh` command for a node.
     pub fn on(&self, node: &str, arguments: &str) -> Program {
         Program::new(mesh(), arguments).arg("--data-dir").arg(self.home(node).join("data"))
     }
@@ -89,7 +90,7 @@ impl Sandbox {
     /// Imports an image on every node.
     ///
     /// # Errors
-    /// Where it cannot be written or is refused.
+    /// Fails if the image cannot be written or imported.
     pub fn import(&self, name: &str, image: Image) -> Result<()> {
         self.import_on(&self.names(), name, image)
     }
@@ -97,7 +98,7 @@ impl Sandbox {
     /// Imports an image on these nodes.
     ///
     /// # Errors
-    /// As [`Sandbox::import`].
+    /// See [`Sandbox::import`].
     pub fn import_on(&self, nodes: &[String], name: &str, image: Image) -> Result<()> {
         let path = self.root.path().join(format!("{name}.tar"));
         image.write(&path)?;
@@ -107,43 +108,43 @@ impl Sandbox {
         Ok(())
     }
 
-    /// The network namespace of a node.
+    /// Returns a node's network namespace.
     pub fn namespace(&self, node: &str) -> String {
         format!("mesh-{}-{node}", self.name)
     }
 
-    /// What a node keeps: its data directory `data`, and its logs.
+    /// Returns the directory with a node's logs and its data directory, `data`.
     pub fn home(&self, node: &str) -> PathBuf {
         Path::new("/var/lib/mesh-dev").join(&self.name).join(node)
     }
 
-    /// A folder for the test's own files.
+    /// Returns a directory for the test's files.
     pub fn root(&self) -> &Path {
         self.root.path()
     }
 
-    /// A node's address.
+    /// Returns a node's IP address.
     ///
     /// # Errors
-    /// Where there is no such node.
+    /// Fails if the node does not exist.
     pub fn address(&self, node: &str) -> Result<String> {
         let status: Value = serde_json::from_str(&self.dev("status -o json")?)?;
         let nodes = status["nodes"].as_array().context("nodes are listed")?;
         let found = nodes.iter().find(|one| one["name"] == node).with_context(|| format!("no {node}"))?;
-        Ok(found["address"].as_str().context("it has an address")?.to_owned())
+        Ok(found["address"].as_str().context("the node has an address")?.to_owned())
     }
 
-    /// kubectl of this release, talking to this node as the administrator.
+    /// Returns this kubectl version, connected to a node as the administrator.
     pub fn kubectl(&self, client: &Client, node: &str) -> Kubectl {
         Kubectl::new(client, self.root(), self.kubeconfig(node))
     }
 
-    /// The newest kubectl, talking to this node as the administrator.
+    /// Returns the newest kubectl, connected to a node as the administrator.
     pub fn newest(&self, node: &str) -> Kubectl {
         self.kubectl(&clients()[clients().len() - 1], node)
     }
 
-    /// The administrator's kubeconfig that names this node.
+    /// Returns the path of the administrator's kubeconfig for a node.
     pub fn kubeconfig(&self, node: &str) -> PathBuf {
         self.root().join(format!("{node}.kubeconfig"))
     }
@@ -153,7 +154,7 @@ impl Sandbox {
         Ok(std::fs::write(self.kubeconfig(node), text)?)
     }
 
-    /// On standard output, so that what failed, on standard error, is told last.
+    /// Prints the logs to stdout, so that the failure on stderr is shown last.
     fn show_logs(&self) {
         for node in self.names() {
             for part in ["mesh", "data/dataplane"] {

@@ -1,4 +1,4 @@
-//! A shell that a reader of the manual sits before: [`Session`]. What one command sets is there for the next.
+//! A persistent shell for running the manual's commands. State carries over from one command to the next.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -13,13 +13,13 @@ use crate::program::without_settings;
 /// Printed after each command, with its exit code.
 const END: &str = "@@ended";
 
-/// Lines that may wait to be read.
+/// The number of buffered output lines.
 const LINES: usize = 4096;
 
-/// A network with nothing but `lo`, so that the ports of the manual are free.
+/// Sets up a network namespace with only `lo`, so that the ports in the manual are free.
 const ALONE: &str = "ip link set lo up && exec sh";
 
-/// The shell. It ends on drop, and with it what it started in its network.
+/// A running shell. Dropping it kills the shell and, if it is isolated, everything it started.
 #[derive(Debug)]
 pub struct Session {
     shell: Child,
@@ -28,10 +28,10 @@ pub struct Session {
 }
 
 impl Session {
-    /// A shell in this folder, with programs found in `path` first. One that is `alone` has a network of its own.
+    /// Starts a shell in a directory, with `path` first in `PATH`. An `isolated` shell has its own network namespace.
     ///
     /// # Errors
-    /// Where it does not start.
+    /// Fails if it does not start.
     pub fn start(folder: &Path, path: &Path, alone: bool, variables: &[(&str, String)]) -> Result<Self> {
         let mut command = match alone {
             true => {
@@ -55,16 +55,16 @@ impl Session {
         Ok(Self { shell, input, output: lines })
     }
 
-    /// Runs a line; returns its exit code, and both its outputs as people see them.
+    /// Runs a command and returns its exit code and merged stdout and stderr.
     ///
     /// # Errors
-    /// Where it takes longer than `limit`, or ends the shell.
+    /// Fails if it prints nothing for `limit` or exits the shell.
     pub fn run(&mut self, line: &str, limit: Duration) -> Result<(i32, String)> {
         writeln!(self.input, "{{ {line}\n}} 2>&1 < /dev/null; echo; echo {END} $?")?;
         let mut said = String::new();
         loop {
             let Ok(next) = self.output.recv_timeout(limit) else {
-                bail!("`{line}` says nothing more for {limit:?}, or ended the shell; it said: {said}");
+                bail!("`{line}` printed nothing for {limit:?} or exited the shell; output: {said}");
             };
             if let Some(code) = next.strip_prefix(END) {
                 return Ok((code.trim().parse()?, said.trim().to_owned()));
@@ -78,7 +78,7 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         if let Err(error) = self.shell.kill().and_then(|()| self.shell.wait()) {
-            println!("a shell did not end: {error}");
+            println!("a shell did not exit: {error}");
         }
     }
 }

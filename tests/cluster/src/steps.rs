@@ -1,22 +1,22 @@
-//! Many small assertions over one costly cluster: [`Steps`].
+//! Runs many small checks against one expensive cluster.
 
 use std::time::Instant;
 
 use anyhow::Result;
 
-/// Runs named steps, goes on after a failed one, and tells all failures at the end.
+/// Runs named steps, continues after failures, and reports them all at the end.
 #[derive(Debug, Default)]
 pub struct Steps {
     failed: Vec<String>,
 }
 
 impl Steps {
-    /// No step yet.
+    /// Creates an empty run.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Runs a step whose name is a sentence. Returns whether it succeeded.
+    /// Runs a step and returns whether it succeeded. The name should be a sentence.
     pub fn step(&mut self, name: &str, run: impl FnOnce() -> Result<()>) -> bool {
         let start = Instant::now();
         let result = run();
@@ -31,15 +31,15 @@ impl Steps {
         result.is_ok()
     }
 
-    /// Takes over what failed elsewhere.
+    /// Adds the failures of another run.
     pub fn extend(&mut self, mut other: Self) {
         self.failed.append(&mut other.failed);
     }
 
-    /// Ends the test.
+    /// Finishes the test.
     ///
     /// # Panics
-    /// When a step failed; lists all that did.
+    /// Panics with the list of failures if any step failed.
     pub fn end(self) {
         assert!(self.failed.is_empty(), "{} steps failed:\n- {}", self.failed.len(), self.failed.join("\n- "));
     }

@@ -1,4 +1,5 @@
-//! Clients of one node's API address that never ask again: [`Strict`]. They tell what a restart costs those who have no other address.
+//! API clients that use one node's address and never retry. They measure what a restart costs clients without another
+//! address.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,40 +13,40 @@ use serde_json::Value;
 use crate::kubectl::Following;
 use crate::{Access, Connection, Kubectl, request};
 
-/// How long an answer may take, and a watch may say nothing.
+/// The timeout for a response or the next watch event.
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
-/// Between two requests of one client.
+/// The pause between one client's requests.
 const PAUSE: Duration = Duration::from_millis(8);
 
-/// Clients of a kind that ask side by side.
+/// The number of concurrent clients of each kind.
 const TWINS: usize = 3;
 
-/// What the writers write, and the watch sees.
+/// The object that the writer updates and the watch observes.
 const OBJECT: &str = "/api/v1/namespaces/default/configmaps/strict";
 
 const JSON: &str = "application/json";
 
-/// What `kubectl proxy` says where the server's goodbye came after it had chosen the connection and before it had begun the request: it passes
-/// bodies on without keeping them, and so sends none again, not even one that it never sent (golang/go issue 62450). client-go keeps them. Had the
-/// server taken the request, the second one would be refused: its object is there.
+/// The error from `kubectl proxy` when GOAWAY arrives after it chose a connection but before it sent the request. The
+/// proxy does not buffer bodies, so it cannot retry even an unsent request (golang/go issue 62450), whereas client-go
+/// can. If the server had processed the request, the retry would fail because the object exists.
 const UNSENT: &str = "cannot rewind body after connection loss";
 
-/// Failures that a client tells of; the others are counted.
+/// The number of failures reported per client. The rest are only counted.
 const TOLD_FAILURES: usize = 5;
 
-/// What one client saw.
+/// One client's results.
 #[derive(Debug, Default)]
 struct Tally {
-    /// How it asks.
+    /// The kind of client.
     manner: &'static str,
-    /// Requests; of a watch its events.
+    /// The number of requests, or of events for a watch.
     asked: usize,
-    /// Those without a good answer.
+    /// The number of failed requests.
     failed: usize,
-    /// What became of the first of them.
+    /// The first few errors.
     failures: Vec<String>,
-    /// The longest that an answer took.
+    /// The highest latency.
     slowest: Duration,
 }
 
@@ -62,11 +63,11 @@ impl Tally {
     }
 }
 
-/// The clients, each a thread.
+/// The running clients, one thread each.
 #[derive(Debug)]
 pub struct Strict {
     stop: Arc<AtomicBool>,
-    /// The writer goes on until the watch has ended, which hears of nothing else.
+    /// Stops the writer. It must outlive the watch, which wakes only on its writes.
     hush: Arc<AtomicBool>,
     clients: Vec<JoinHandle<Tally>>,
     writer: JoinHandle<Tally>,
@@ -74,11 +75,11 @@ pub struct Strict {
 }
 
 impl Strict {
-    /// Clients at the address that this kubeconfig names: one that connects for each request, one that keeps its connection and writes,
-    /// client-go over HTTP/2 (`kubectl proxy`), and a watch, which must see every write.
+    /// Starts clients for the kubeconfig's address: some that connect per request, a writer with one connection,
+    /// client-go over HTTP/2 (`kubectl proxy`), and a watch that must see every write.
     ///
     /// # Errors
-    /// Where the address does not answer.
+    /// Fails if the address does not respond.
     pub fn start(kubectl: &Kubectl, access: &Access) -> Result<Self> {
         let object = serde_json::json!({ "metadata": { "name": "strict" }, "data": { "count": "0" } }).to_string();
         let folder = OBJECT.trim_end_matches("/strict");
@@ -110,13 +111,13 @@ impl Strict {
         Ok(Self { stop, hush, clients, writer, _proxy: proxy })
     }
 
-    /// Ends them, and prints what each saw.
+    /// Stops the clients and prints their results.
     ///
     /// # Errors
-    /// Where a request had no good answer.
+    /// Fails if any request failed.
     ///
     /// # Panics
-    /// Where one of them did.
+    /// Panics if a client panicked.
     pub fn answered(self) -> Result<()> {
         self.stop.store(true, Ordering::Relaxed);
         let join = |client: JoinHandle<Tally>| client.join().expect("a client does not panic");
@@ -125,7 +126,7 @@ impl Strict {
         tallies.push(join(self.writer));
         let mut failures = Vec::new();
         for Tally { manner, asked, failed, slowest, failures: told } in tallies {
-            println!("    {manner}: {asked} asked, {failed} failed, slowest {slowest:.2?}");
+            println!("    {manner}: {asked} requests, {failed} failed, slowest {slowest:.2?}");
             failures.extend(told);
         }
         ensure!(failures.is_empty(), "{failures:#?}");
@@ -133,7 +134,7 @@ impl Strict {
     }
 }
 
-/// Creates, reads and deletes in turn: what changes something no library sends again.
+/// Creates, reads and deletes in turn, because no library retries a mutating request.
 fn through_client_go(gate: SocketAddr, folder: &str, name: &str, number: usize) -> Result<()> {
     let (object, body) = (format!("{folder}/{name}"), format!(r#"{{"metadata":{{"name":"{name}"}}}}"#));
     let (method, path, body) = match number % 3 {
@@ -170,7 +171,7 @@ fn repeat(
     })
 }
 
-/// Counts up in the object. Its connection ends where the server says so, and no other way.
+/// Increments the object's counter. Reconnects only if the server sends `Connection: close`.
 fn writer(access: Access, mut count: u64, stop: Arc<AtomicBool>) -> JoinHandle<Tally> {
     let mut connection = None;
     repeat("one connection, which writes", stop, move |_| {
@@ -190,7 +191,7 @@ fn count(object: &Value) -> Result<u64> {
     Ok(object["data"]["count"].as_str().context("no count")?.parse()?)
 }
 
-/// Sees each count, one after the other; an end of its stream it takes for one, and goes on from the revision that it saw last.
+/// Checks that every count arrives in order. When the stream ends, resumes from the last revision seen.
 fn watch(access: &Access, from: &Value, stop: &AtomicBool) -> Tally {
     let mut tally = Tally { manner: "a watch, which sees each write", ..Tally::default() };
     let mut seen = (revision(from), count(from).unwrap_or_default());
@@ -223,7 +224,7 @@ fn watch_once(access: &Access, seen: &mut (String, u64), tally: &mut Tally, stop
         *seen = (revision, count);
         tally.note(last, Ok(()));
         last = Instant::now();
-        ensure!(count == next, "{count} follows where {next} was due");
+        ensure!(count == next, "got {count}, expected {next}");
     }
     Ok(())
 }

@@ -1,25 +1,25 @@
-//! Waiting for what another process does: [`eventually`].
+//! Polls the state of another process.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-/// Between two looks at another process's state.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Looks until `look` succeeds, at most for `limit`.
+/// Calls `check` until it succeeds or `limit` has passed.
 ///
 /// # Errors
-/// The last look's error, and what was waited for.
+/// On timeout, returns the last error with `what` as context.
 pub fn eventually<T>(what: &str, limit: Duration, mut look: impl FnMut() -> Result<T>) -> Result<T> {
     let deadline = Instant::now() + limit;
     loop {
         match look() {
             Ok(found) => return Ok(found),
             Err(error) if Instant::now() >= deadline => {
-                return Err(error).with_context(|| format!("{what}: not within {limit:?}"));
+                return Err(error).with_context(|| format!("{what}: timed out after {limit:?}"));
             }
-            // awaited: the state of another process, which tells nobody that it changed
+            // awaited: another process, which does not notify us of changes
             Err(_) => std::thread::sleep(PAUSE),
         }
     }

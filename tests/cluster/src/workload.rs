@@ -1,7 +1,7 @@
-//! Clients that write, read and watch while something is broken, and a judge at the end: [`Workload`].
+//! Clients that write, read and watch during faults, and a consistency check at the end.
 //!
-//! `history` notes what they did, `judge` says what of it may not be. Everything is kept: an hour makes some hundred thousand
-//! operations. Leaves out pods and Services: those a test calls itself.
+//! `history` records the operations and `checker` verifies them. All operations are kept in memory; an hour produces a
+//! few hundred thousand. Pods and Services are not exercised; tests call those themselves.
 
 mod api;
 mod dice;
@@ -33,30 +33,30 @@ use crate::access::Access;
 use crate::eventually;
 use writer::Writer;
 
-/// The namespace of a run.
+/// The workload's namespace.
 const NAMESPACE: &str = "workload";
 
-/// Its ConfigMaps.
+/// The path of its ConfigMaps.
 const COLLECTION: &str = "/api/v1/namespaces/workload/configmaps";
 
-/// Objects at which writers meet.
+/// The number of objects that all writers contend on.
 const REGISTERS: u64 = 6;
 
 /// How long the cluster may take to serve again at the end, on a busy machine.
 const END_LIMIT: Duration = Duration::from_secs(60);
 
-/// How much of it.
+/// The size of a workload.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
-    /// Clients that write.
+    /// The number of writing clients.
     pub writers: usize,
-    /// Clients that read.
+    /// The number of reading clients.
     pub readers: usize,
-    /// Clients that watch.
+    /// The number of watching clients.
     pub watchers: usize,
-    /// Between two requests of a client.
+    /// The pause between one client's requests.
     pub pause: Duration,
-    /// What the clients' choices are drawn from.
+    /// The seed for the clients' random choices.
     pub seed: u64,
 }
 
@@ -66,10 +66,10 @@ impl Default for Load {
     }
 }
 
-/// Clients at work. Ends them on drop; [`Workload::finish`] judges.
+/// A running workload. Dropping it stops the clients; [`Workload::finish`] checks the results.
 #[derive(Debug)]
 pub struct Workload {
-    /// What they did so far.
+    /// The operations so far.
     pub history: Arc<History>,
     access: Access,
     nodes: Arc<[SocketAddr]>,
@@ -80,10 +80,10 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// Makes the namespace, lists, watches, and begins to write and read. Clients begin at different nodes.
+    /// Creates the namespace and starts the watchers, writers and readers, spread over the nodes.
     ///
     /// # Errors
-    /// Where the cluster does not serve, or had a workload before.
+    /// Fails if the cluster is unavailable or has run a workload before.
     pub fn start(kubeconfig: &str, nodes: &[SocketAddr], load: Load) -> Result<Self> {
         let access = Access::new(kubeconfig)?;
         let (stop, end) = (Arc::default(), Arc::default());
@@ -104,7 +104,7 @@ impl Workload {
         Ok(workload)
     }
 
-    /// A client of its own for a test's questions, beginning at this node.
+    /// Returns a separate client for the test's own requests, starting at this node.
     pub fn api(&self, node: usize) -> Api {
         Api::new(self.access.clone(), self.nodes.clone(), node)
     }
@@ -125,19 +125,20 @@ impl Workload {
     }
 
     fn make_registers(&self, seed: u64) -> Result<()> {
-        // Beyond the numbers of all clients.
+        // A number that no regular client uses.
         let mut writer = self.writer(1000, seed);
         for number in 0..REGISTERS {
             let key = writer::register(number);
-            eventually("a register", END_LIMIT, || writer.create(&key).map(drop).context("it is not made"))?;
+            eventually("a register", END_LIMIT, || writer.create(&key).map(drop).context("it was not created"))?;
         }
         Ok(())
     }
 
-    /// How long after `since` the first write of those asked after it was acknowledged. Waits for that.
+    /// Waits for a write that was sent after `since` to be acknowledged, and returns the time from `since` to the first
+    /// one.
     ///
     /// # Errors
-    /// Where none is within `limit`.
+    /// Fails if there is none within `limit`.
     pub fn next_write(&self, since: Instant, limit: Duration) -> Result<Duration> {
         let from = self.history.moment(since);
         eventually("an acknowledged write", limit, || {
@@ -148,7 +149,7 @@ impl Workload {
         })
     }
 
-    /// Writes asked since then that were acknowledged.
+    /// Returns the number of acknowledged writes that were sent after `since`.
     pub fn written_since(&self, since: Instant) -> usize {
         let from = self.history.moment(since);
         let operations = self.history.lock();
@@ -156,20 +157,20 @@ impl Workload {
         later.filter(|one| one.writes() && one.answered().is_some()).count()
     }
 
-    /// Stops the clients, lets the watchers be told the rest, asks every node, and judges.
+    /// Stops the clients, lets the watchers catch up, lists the final state on every node, and checks the results.
     ///
     /// # Errors
-    /// With all breaches; or where the cluster does not serve.
+    /// Fails with all violations, or if the cluster is unavailable.
     pub fn finish(self) -> Result<Report> {
         let report = self.report()?;
-        ensure!(report.wrong.is_empty(), "{} breaches:\n- {}", report.wrong.len(), report.wrong.join("\n- "));
+        ensure!(report.wrong.is_empty(), "{} violations:\n- {}", report.wrong.len(), report.wrong.join("\n- "));
         Ok(report)
     }
 
-    /// As [`Workload::finish`]; breaches are in the report.
+    /// Like [`Workload::finish`], but returns violations in the report.
     ///
     /// # Errors
-    /// Where the cluster does not serve.
+    /// Fails if the cluster is unavailable.
     pub fn report(mut self) -> Result<Report> {
         self.stop.store(true, Ordering::Relaxed);
         for client in self.clients.drain(..) {
@@ -177,9 +178,9 @@ impl Workload {
         }
         let mut writer = self.writer(1001, 0);
         let mut number = 0;
-        let end = eventually("a last write", END_LIMIT, || {
+        let end = eventually("a final write", END_LIMIT, || {
             number += 1;
-            writer.create(&format!("mark-{number}")).context("it is not acknowledged")
+            writer.create(&format!("mark-{number}")).context("it was not acknowledged")
         })?;
         self.end.store(end, Ordering::Release);
         let finals = self.finals()?;
@@ -188,7 +189,7 @@ impl Workload {
         Ok(Report::new(Record { operations, watchers, finals }))
     }
 
-    /// What each node shows that takes connections.
+    /// Lists the final state on each node that accepts connections.
     fn finals(&self) -> Result<Vec<BTreeMap<String, (u64, Token)>>> {
         let mut finals = Vec::new();
         for node in self.nodes.iter() {
@@ -196,9 +197,9 @@ impl Workload {
                 continue;
             }
             let mut api = Api::new(self.access.clone(), Arc::new([*node]), 0);
-            finals.push(eventually(&format!("a list by {node}"), END_LIMIT, || shown(&mut api))?);
+            finals.push(eventually(&format!("a list from {node}"), END_LIMIT, || shown(&mut api))?);
         }
-        ensure!(!finals.is_empty(), "no node serves");
+        ensure!(!finals.is_empty(), "no node accepts connections");
         Ok(finals)
     }
 }
@@ -213,12 +214,12 @@ impl Drop for Workload {
 fn work(mut writer: Writer, stop: &AtomicBool, turn: fn(&mut Writer), pause: Duration) {
     while !stop.load(Ordering::Relaxed) {
         turn(&mut writer);
-        // awaited: nothing; a client that thinks
+        // awaited: nothing; the client's think time
         std::thread::sleep(pause);
     }
 }
 
-/// Revision and token of each of our objects.
+/// Returns the revision and token of each workload object.
 fn shown(api: &mut Api) -> Result<BTreeMap<String, (u64, Token)>> {
     let answer = api.ask("GET", COLLECTION, "application/json", "")?;
     let list = answer.json();

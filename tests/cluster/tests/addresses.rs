@@ -1,5 +1,5 @@
-//! Running nodes get other IP addresses, and the cluster follows without restarting a pod. Health reports name a member
-//! that does not serve the API.
+//! Changes the IP addresses of running nodes, and checks that the cluster follows without restarting pods. Also checks
+//! that health reports name a member that does not serve the API.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,16 +8,17 @@ use anyhow::{Context, Result, ensure};
 use cluster::{BUSYBOX, Kubectl, Program, Sandbox, Steps, eventually, pod_on};
 use serde_json::{Value, json};
 
-/// How long a change may take to show on a busy machine.
+/// How long a change may take to appear on a busy machine.
 const LIMIT: Duration = Duration::from_secs(90);
 
-/// The same for traffic between pods. Less than the idle timeout of a tunnel, which would hide a dead one that stays in use.
+/// The timeout for pod traffic. It is shorter than a tunnel's idle timeout, which would hide a dead tunnel that stays
+/// in use.
 const TRAFFIC_LIMIT: Duration = Duration::from_secs(30);
 
 const INGRESS: &str = r#"{"apiVersion":"networking.k8s.io/v1","kind":"Ingress","metadata":{"name":"web"},"spec":{"rules":[{"host":
 "web.test","http":{"paths":[{"path":"/","pathType":"Prefix","backend":{"service":{"name":"web","port":{"number":80}}}}]}}]}}"#;
 
-/// kubectl at the node's current address. It verifies that the API's certificate names that address.
+/// Returns kubectl for the node's current address. kubectl verifies that the API certificate covers that address.
 fn kubectl(sandbox: &Sandbox, node: &str) -> Result<Kubectl> {
     std::fs::write(sandbox.kubeconfig(node), sandbox.dev(&format!("kubeconfig {node}"))?)?;
     Ok(sandbox.newest(node))
@@ -41,7 +42,7 @@ fn status(sandbox: &Sandbox, node: &str) -> Result<Value> {
     Ok(serde_json::from_str(&sandbox.on(node, "status -o json").run()?.prints(&[])?)?)
 }
 
-/// Everything that names nodes' addresses has the current ones, and pods on all nodes reach each other.
+/// Checks that all objects list the nodes' current addresses and that pods on all nodes can reach each other.
 fn follows(sandbox: &Sandbox) -> Result<()> {
     let nodes = sandbox.names();
     let mut addresses: Vec<String> = nodes.iter().map(|node| sandbox.address(node)).collect::<Result<_>>()?;
@@ -93,20 +94,21 @@ fn wait_for_readiness(kubectl: &Kubectl, node: &str, expected: &str) -> Result<(
 }
 
 #[test]
-fn the_cluster_follows_changed_addresses() {
+fn cluster_follows_address_changes() {
     let sandbox = Sandbox::start("addresses", 3).unwrap();
     let mut steps = Steps::new();
     steps.step("pods run on every node", || start_pods(&sandbox).and_then(|()| follows(&sandbox)));
-    steps.step("the leader gets another address", || {
+    steps.step("the leader's address changes", || {
         let leader = sandbox.leader("node-1")?;
         let before = sandbox.address(&leader)?;
         sandbox.chaos(&format!("readdress {leader}"))?;
         ensure!(sandbox.address(&leader)? != before, "{leader} is still at {before}");
         follows(&sandbox)
     });
-    steps.step("it gets its old address back", || sandbox.chaos("heal").and_then(|_| follows(&sandbox)));
-    steps.step("all nodes get other addresses at once", || {
-        // Paused, so that no node learns one change before the next: only announcements can reunite them.
+    steps.step("the leader gets its old address back", || sandbox.chaos("heal").and_then(|_| follows(&sandbox)));
+    steps.step("all nodes' addresses change at once", || {
+        // Pause the nodes so that none learns of one change before the next. Only announcements can then reconnect
+        // them.
         let nodes = sandbox.names();
         nodes.iter().try_for_each(|node| sandbox.pause(node))?;
         nodes.iter().try_for_each(|node| sandbox.chaos(&format!("readdress {node}")).map(drop))?;
@@ -117,7 +119,7 @@ fn the_cluster_follows_changed_addresses() {
         let reject =
             "table inet fault { chain api { type filter hook input priority raw; tcp dport 6443 reject; }\n}\n";
         nft(&sandbox, "node-2", reject)?;
-        eventually("the problem", LIMIT, || sandbox.on("node-1", "status").run()?.prints(&["failing: node-2"]))?;
+        eventually("the problem is reported", LIMIT, || sandbox.on("node-1", "status").run()?.prints(&["failing: node-2"]))?;
         sandbox.on("node-1", "check").run()?.refuses(&["checks failed: ", "api"])?;
         sandbox.mend()?;
         all_serve(&sandbox)
@@ -131,7 +133,7 @@ fn the_cluster_follows_changed_addresses() {
         sandbox.chaos("heal")?;
         wait_for_readiness(&self::kubectl(&sandbox, &leader)?, &node, "True")
     });
-    steps.step("pods and the API work over a slow, thin link", || {
+    steps.step("pods and the API work over a high-latency, low-bandwidth link", || {
         sandbox.chaos("delay node-3 --by 20ms")?;
         sandbox.chaos("bandwidth node-3 --rate 10mbit")?;
         nft(&sandbox, "node-3", "list table netdev mesh-chaos\n")?;

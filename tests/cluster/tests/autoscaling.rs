@@ -1,10 +1,10 @@
-//! What nodes and pods use, and a Deployment that grows while its pods are busy. Spec:
-//! <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale-walkthrough/>.
+//! Tests resource metrics, and that a Deployment scales up while its pods are busy.
+//! Spec: <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale-walkthrough/>.
 
 use anyhow::Result;
 use cluster::{Kubectl, Row, Sandbox, Steps, becomes, refuses, row, with};
 
-/// Its pods compute while they have the file `/tmp/busy`, and grow by what they compute.
+/// A Deployment whose pods spin while `/tmp/busy` exists, and its CPU autoscaler.
 const WEB: &str = "
 apiVersion: apps/v1
 kind: Deployment
@@ -30,7 +30,7 @@ spec:
   behavior: { scaleDown: { stabilizationWindowSeconds: 0 } }
 ";
 
-/// One that names a server which is not there.
+/// A metrics APIService whose Service does not exist.
 const OTHER: &str = "
 apiVersion: apiregistration.k8s.io/v1
 kind: APIService
@@ -74,7 +74,7 @@ const OTHERS: &[Row] = &[
     becomes("top nodes", &["node-1"]),
 ];
 
-/// Keeps one pod busy until there are more, and ends that.
+/// Keeps one pod busy until the Deployment scales up, then stops the load.
 fn grows(kubectl: &Kubectl) -> Result<()> {
     let pod = kubectl.prints("get pods -n a -l app=web -o name", "", &["pod/web-"])?;
     kubectl.prints(&format!("exec -n a {} -- touch /tmp/busy", pod.trim()), "", &[])?;
@@ -87,16 +87,16 @@ fn grows(kubectl: &Kubectl) -> Result<()> {
 }
 
 #[test]
-fn a_deployment_grows_while_it_is_busy() {
+fn deployment_scales_up_under_load() {
     let sandbox = Sandbox::start("autoscaling", 2).unwrap();
-    // This node does not vote: what it is asked goes through another.
+    // This node is not a voter, so it forwards requests to another.
     let kubectl = sandbox.newest("node-2");
     let all = |rows: &[Row]| rows.iter().try_for_each(|row| row.run(&kubectl, "a"));
     let mut steps = Steps::new();
     steps.step("start", || all(START));
     steps.step("figures", || all(FIGURES));
-    steps.step("it grows while it is busy", || grows(&kubectl));
-    steps.step("and shrinks afterwards", || becomes("get -n NS deployment web", &["1/1"]).run(&kubectl, "a"));
-    steps.step("another server takes over while it is named", || all(OTHERS));
+    steps.step("the Deployment scales up under load", || grows(&kubectl));
+    steps.step("the Deployment scales down afterwards", || becomes("get -n NS deployment web", &["1/1"]).run(&kubectl, "a"));
+    steps.step("a registered APIService overrides the built-in metrics", || all(OTHERS));
     steps.end();
 }

@@ -1,4 +1,4 @@
-//! `mesh backup` while clients write, all disks lost, `mesh restore` on one machine, and another joins.
+//! Runs `mesh backup` under write load, loses all disks, runs `mesh restore` on one machine, and joins another.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -29,30 +29,30 @@ metadata: { name: kept }
 stringData: { password: swordfish }
 "#;
 
-/// The founder, which votes alone of two, and the other.
+/// The first node, which is the only voter, and the second node.
 const VOTER: &str = "node-1";
 const OTHER: &str = "node-2";
 
-/// What writers make.
+/// The collection that the writer creates objects in.
 const COLLECTION: &str = "/api/v1/namespaces/default/configmaps";
 
-/// Writes before and after the backup.
+/// The number of writes before and after the backup.
 const WRITES: usize = 20;
 
-/// How far the revision moves on, at least.
+/// The minimum increase of the revision on restore.
 const JUMP: u64 = 1_000_000_000;
 
-/// How long anything here may take on a busy machine.
+/// The general timeout, for a busy machine.
 const LIMIT: Duration = Duration::from_secs(90);
 
 #[test]
-fn a_cluster_comes_back_from_a_backup_that_was_taken_while_it_was_written_to() {
+fn restores_backup_taken_under_load() {
     let sandbox = Sandbox::start("backup", 2).unwrap();
     let kubectl = sandbox.newest(VOTER);
     let file = sandbox.root().join("cluster.backup");
     let (mut before, mut span) = (0, (0, 0));
     let mut steps = Steps::new();
-    steps.step("servers run, and a Secret is there", || {
+    steps.step("servers run and a Secret exists", || {
         with("apply -f -", OBJECTS, &["deployment.apps/web created"]).run(&kubectl, "")?;
         row("rollout status deployment/web --timeout=120s", &["successfully rolled out"]).run(&kubectl, "")
     });
@@ -62,10 +62,10 @@ fn a_cluster_comes_back_from_a_backup_that_was_taken_while_it_was_written_to() {
         before = revision(&kubectl)?;
         Ok(())
     });
-    steps.step("it is its owner's alone, is not overwritten unasked, and only a voter gives it", || {
+    steps.step("the backup is private to its owner, is not overwritten without --force, and needs a voter", || {
         kept_safe(&sandbox, &file)
     });
-    steps.step("what is damaged, cut off or something else is refused, and no node is made", || {
+    steps.step("damaged, truncated and foreign files are rejected, and no node is created", || {
         damaged(&sandbox, &file)
     });
     steps.step("all disks are lost", || {
@@ -75,29 +75,29 @@ fn a_cluster_comes_back_from_a_backup_that_was_taken_while_it_was_written_to() {
         }
         Ok(())
     });
-    steps.step("one machine takes the backup over, once", || {
+    steps.step("one machine restores the backup, and cannot restore it again", || {
         let data = sandbox.home(VOTER).join("data");
         let restored = restore(&sandbox, &file, &data)?;
         ensure!(restored.stderr.contains("Its former members (node-"), "{restored}");
-        restored.prints(&["node node-1 is the only member of its cluster now", "mesh token create"])?;
+        restored.prints(&["node node-1 is now the only member of its cluster", "mesh token create"])?;
         restore(&sandbox, &file, &data)?.refuses(&["is not empty", "--data-dir"])?;
         Ok(())
     });
-    steps.step("it starts, and another joins it", || {
+    steps.step("the restored node starts, and another joins it", || {
         sandbox.dev("up --nodes 2").map(drop)?;
         let ready: &[&str] = &["node-1", "node-2", "!NotReady"];
         eventually("both nodes", LIMIT, || kubectl.prints("get nodes", "", ready).map(drop))
     });
-    steps.step("the kubeconfig of before still opens it: all that was written before the backup is there", || {
+    steps.step("the old kubeconfig still works, and all writes from before the backup exist", || {
         row("get secret kept -o jsonpath={.data.password}", &["c3dvcmRmaXNo"]).run(&kubectl, "")?;
         one_moment(&written(&kubectl)?, span)
     });
-    steps.step("revisions jump, and who watches from before must list anew", || {
+    steps.step("revisions jump, so old watchers must relist", || {
         let after = revision(&kubectl)?;
         ensure!(after > before.max(JUMP), "revision {after} follows {before}");
         let path = format!("get --raw '{COLLECTION}?watch=1&timeoutSeconds=5&resourceVersion={before}'");
         let said = kubectl.run(&path, "")?.to_string();
-        ensure!(said.contains("too old resource version"), "the watch goes on: {said}");
+        ensure!(said.contains("too old resource version"), "the watch was not terminated: {said}");
         Ok(())
     });
     steps.step("the Deployment runs again", || {
@@ -119,9 +119,9 @@ fn kept_safe(sandbox: &Sandbox, file: &Path) -> Result<()> {
     let again = sandbox.root().join("again.backup");
     std::fs::write(&again, "old")?;
     let said = backup(sandbox, VOTER, &again, "--force");
-    ensure!(said.code == Some(0) && said.stderr.contains("keep it like a root password"), "{said}");
+    ensure!(said.code == Some(0) && said.stderr.contains("Protect it like a root password"), "{said}");
     let elsewhere = backup(sandbox, OTHER, &sandbox.root().join("none"), "");
-    elsewhere.refuses(&["node-2 is no voter", "run this on node-1"]).map(drop)
+    elsewhere.refuses(&["node-2 is not a voter", "run this on node-1"]).map(drop)
 }
 
 fn backup(sandbox: &Sandbox, node: &str, file: &Path, more: &str) -> cluster::Ended {
@@ -129,7 +129,7 @@ fn backup(sandbox: &Sandbox, node: &str, file: &Path, more: &str) -> cluster::En
     program.run().expect("mesh can be run")
 }
 
-/// `mesh restore` as `mesh dev` would start the node.
+/// Runs `mesh restore` with the flags that `mesh dev` would start the node with.
 fn restore(sandbox: &Sandbox, file: &Path, data: &Path) -> Result<cluster::Ended> {
     let address = sandbox.address(VOTER)?;
     let program = Program::new(mesh(), &format!("restore --name {VOTER} --advertise {address}"));
@@ -142,26 +142,27 @@ fn damaged(sandbox: &Sandbox, file: &Path) -> Result<()> {
     flipped[whole.len() / 2] ^= 0x10;
     newer[8] = 9;
     let rows: [(&str, &[u8], &str); 4] = [
-        ("flipped", &flipped, "it is damaged"),
-        ("cut", &whole[..whole.len() / 2], "it is cut off"),
+        ("flipped", &flipped, "it is corrupted"),
+        ("cut", &whole[..whole.len() / 2], "it is truncated"),
         ("newer", &newer, "restore it with the release that wrote it"),
-        ("foreign", b"apiVersion: v1", "name a file that `mesh backup` wrote"),
+        ("foreign", b"apiVersion: v1", "specify a file written by `mesh backup`"),
     ];
     for (name, bytes, part) in rows {
         let (path, data): (PathBuf, PathBuf) = (sandbox.root().join(name), sandbox.root().join("nothing"));
         std::fs::write(&path, bytes)?;
         restore(sandbox, &path, &data)?.refuses(&[name, "cannot be restored", part])?;
-        ensure!(!data.exists(), "{name}: something was made");
+        ensure!(!data.exists(), "{name}: the data directory was created");
     }
     Ok(())
 }
 
-/// How many writes were acknowledged before `during` began, and how many may have been made when it ended.
+/// Runs `during` under write load. Returns the writes acknowledged before it started, and an upper bound on the writes
+/// when it finished.
 fn write_during(mut api: Api, during: impl FnOnce() -> Result<()>) -> Result<(usize, usize)> {
     let (made, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
     let so_far = |count: usize| {
         eventually("some writes", LIMIT, || {
-            ensure!(made.load(Ordering::SeqCst) >= count, "too few");
+            ensure!(made.load(Ordering::SeqCst) >= count, "too few writes");
             Ok(())
         })
     };
@@ -180,7 +181,7 @@ fn write_during(mut api: Api, during: impl FnOnce() -> Result<()>) -> Result<(us
             so_far(WRITES)?;
             let from = made.load(Ordering::SeqCst);
             during()?;
-            // One more may have been on its way.
+            // One more write may have been in flight.
             let to = made.load(Ordering::SeqCst) + 1;
             so_far(to + WRITES)?;
             Ok((from, to))
@@ -195,23 +196,23 @@ fn name(number: usize) -> String {
     format!("written-{number}")
 }
 
-/// Names of what [`write_during`] made.
+/// Returns the names of the objects that [`write_during`] created.
 fn written(kubectl: &Kubectl) -> Result<Vec<String>> {
     let names = kubectl.prints("get configmaps -o name", "", &[])?;
     let names = names.lines().filter_map(|line| line.strip_prefix("configmap/"));
     Ok(names.filter(|name| name.starts_with("written-")).map(Into::into).collect())
 }
 
-/// All writes up to one moment within the span are there: as many as were made before it at least, after it at most, without a gap.
+/// Checks that the objects form a point-in-time snapshot: their count is within the bounds and there are no gaps.
 fn one_moment(written: &[String], (at_least, at_most): (usize, usize)) -> Result<()> {
     let count = written.len();
-    ensure!((at_least..=at_most).contains(&count), "{count} of {at_least} to {at_most} are there");
+    ensure!((at_least..=at_most).contains(&count), "found {count} objects, expected {at_least} to {at_most}");
     let gapless = (0..count).all(|number| written.contains(&name(number)));
-    ensure!(gapless, "not the state of one moment: {written:?}");
+    ensure!(gapless, "not a point-in-time snapshot: {written:?}");
     Ok(())
 }
 
-/// The revision that a list shows now.
+/// Returns the current list revision.
 fn revision(kubectl: &Kubectl) -> Result<u64> {
     let list: Value = serde_json::from_str(&kubectl.prints(&format!("get --raw {COLLECTION}?limit=1"), "", &[])?)?;
     Ok(list["metadata"]["resourceVersion"].as_str().context("no revision")?.parse()?)

@@ -1,4 +1,4 @@
-//! What a person may get wrong at the shell: `mesh` ends with a message that names the value and the remedy, and changes
+//! Tests invalid command lines. `mesh` must exit with a message that names the bad value and the fix, and must change
 //! nothing.
 
 use std::net::{TcpListener, UdpSocket};
@@ -8,14 +8,14 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cluster::{Cluster, Ended, Launch, Node, Program, Steps, eventually, mesh};
 
-/// Command lines that need no cluster, and parts of the answer.
+/// Command lines that need no cluster, and the expected parts of their errors.
 const LINES: &[(&str, &[&str])] = &[
     ("", &["Usage:", "Commands:", "join"]),
     ("up --no-such-flag", &["--no-such-flag", "--help"]),
     ("uup", &["uup", "up"]),
     ("up --listen nowhere", &["nowhere", "--listen"]),
     ("up --listen 127.0.0.1:99999", &["127.0.0.1:99999", "--listen"]),
-    ("up --listen 127.0.0.1:0 --data-dir DIR/a", &["127.0.0.1:0", "name the ports"]),
+    ("up --listen 127.0.0.1:0 --data-dir DIR/a", &["127.0.0.1:0", "specify fixed ports"]),
     ("up --voter maybe", &["maybe", "auto", "never"]),
     ("up --name Not_A_Name --data-dir DIR/a", &["Not_A_Name", "lower case"]),
     ("up --config DIR/missing.yaml", &["missing.yaml", "No such file"]),
@@ -33,7 +33,7 @@ const LINES: &[(&str, &[&str])] = &[
     ("join", &["ADDRESS:PORT", "--token"]),
     ("join 127.0.0.1:1 --token nonsense --data-dir DIR/a", &["mesh1.", "mesh token create"]),
     ("join no.such.host.invalid:7443 --token TOKEN --data-dir DIR/a", &["no.such.host.invalid:7443"]),
-    ("status --data-dir DIR/a", &["mesh does not run here", "mesh up", "--data-dir"]),
+    ("status --data-dir DIR/a", &["mesh is not running", "mesh up", "--data-dir"]),
     ("token create --ttl soon", &["soon", "30m"]),
     ("token create --ttl 0s", &["0s", "30m"]),
     ("kubeconfig --server http://x --data-dir DIR/a", &["http://x", "https://HOST:PORT"]),
@@ -48,11 +48,11 @@ const FILES: &[(&str, &str)] = &[
     ("file", "not a folder"),
 ];
 
-/// A token of a cluster that nobody knows.
+/// A join token for an unknown cluster.
 const FOREIGN: &str = "mesh1.utylbb4ad2uhox5d2rq33iea6a.bpr3p4vz.3pyxwjyh2niuh5xq3bftu5tfh4";
 
 #[test]
-fn a_wrong_command_line_is_answered_with_the_value_and_the_remedy() {
+fn bad_command_line_names_value_and_fix() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().display().to_string();
     for (name, text) in FILES {
@@ -65,7 +65,7 @@ fn a_wrong_command_line_is_answered_with_the_value_and_the_remedy() {
             let parts: Vec<_> = parts.iter().map(|part| fill(part)).collect();
             let parts: Vec<_> = parts.iter().map(String::as_str).collect();
             Program::new(mesh(), &fill(line)).limit(Duration::from_secs(20)).run()?.refuses(&parts)?;
-            ensure!(!root.path().join("a").exists(), "it made the data directory");
+            ensure!(!root.path().join("a").exists(), "the data directory was created");
             Ok(())
         });
     }
@@ -73,7 +73,7 @@ fn a_wrong_command_line_is_answered_with_the_value_and_the_remedy() {
 }
 
 #[test]
-fn a_node_that_cannot_start_says_why_and_changes_nothing() {
+fn failed_start_explains_and_changes_nothing() {
     let cluster = Cluster::start(1).unwrap();
     let root = tempfile::tempdir().unwrap();
     let mut steps = Steps::new();
@@ -88,7 +88,7 @@ fn a_node_that_cannot_start_says_why_and_changes_nothing() {
         starts_not(&node, Launch::Up, &[&node.ports.api.to_string(), "in use", "--api-listen"])
     });
     steps.step("a data directory in use", || in_use(&cluster));
-    steps.step("tokens that admit nobody", || tokens(&cluster, root.path()));
+    steps.step("invalid join tokens", || tokens(&cluster, root.path()));
     steps.step("a name that is taken", || {
         let node = Node::new(root.path(), "n1")?;
         let parts = ["\"n1\"", "--name", "--replace"];
@@ -110,23 +110,23 @@ fn a_node_that_cannot_start_says_why_and_changes_nothing() {
 }
 
 #[test]
-fn joining_where_nobody_answers_ends_with_the_address() {
+fn join_to_unreachable_address_names_it() {
     let root = tempfile::tempdir().unwrap();
     let node = Node::new(root.path(), "lonely").unwrap();
     let nobody = Node::new(root.path(), "nobody").unwrap().ports.control.to_string();
     let line = format!("mesh join {nobody} --token {FOREIGN}");
     let ended = node.program(Launch::Join(&line), "").limit(Duration::from_secs(90)).run().unwrap();
-    refused(ended, &["no member answers", &nobody, "is the UDP port open?"]).unwrap();
+    refused(ended, &["no member responds", &nobody, "its UDP port is open"]).unwrap();
 }
 
 fn refused(ended: Ended, parts: &[&str]) -> Result<()> {
     ended.refuses(parts).map(drop)
 }
 
-/// Refused, and no trace of membership is left.
+/// Checks that the node fails to start and does not become a member.
 fn starts_not(node: &Node, launch: Launch<'_>, parts: &[&str]) -> Result<()> {
     refused(node.program(launch, "").run()?, parts)?;
-    ensure!(!node.dir.join("member.json").exists(), "it became a member");
+    ensure!(!node.dir.join("member.json").exists(), "the node became a member");
     Ok(())
 }
 
@@ -158,11 +158,11 @@ fn tokens(cluster: &Cluster, root: &Path) -> Result<()> {
     };
     refuses(&wrong_secret, &["token", "wrong secret", "mesh token create"])?;
     let foreign = format!("mesh join {} --token {FOREIGN}", founder.ports.control);
-    refuses(&foreign, &["is not the token's", "CA key hash", "mesh token create"])?;
+    refuses(&foreign, &["does not match the token", "CA key hash", "mesh token create"])?;
     let cut = &cluster.line[..cluster.line.len() - 3];
-    refuses(cut, &["token is damaged", "paste it again"])?;
+    refuses(cut, &["token has an invalid", "paste it again"])?;
     let brief = make("--ttl 1s")?;
-    eventually("the end of a token", Duration::from_secs(10), || {
+    eventually("the token expires", Duration::from_secs(10), || {
         founder.command("token list").run()?.prints(&["expired"])
     })?;
     refuses(&brief, &["has expired", "mesh token create"])?;

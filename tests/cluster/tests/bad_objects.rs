@@ -1,4 +1,4 @@
-//! What a client may get wrong: the API names the field, the value and the rule, and changes nothing.
+//! Tests invalid API requests. The error must name the field, the value and the rule, and nothing must change.
 //! Spec: <https://kubernetes.io/docs/reference/using-api/api-concepts/#field-validation>.
 
 use std::net::SocketAddr;
@@ -7,10 +7,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cluster::{Cluster, Kubectl, Steps, clients, request};
 
-/// How long one request may take.
+/// The timeout for one request.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Objects that are refused, and parts of the answer.
+/// Invalid objects, and the expected parts of their errors.
 const OBJECTS: &[(&str, &str, &[&str])] = &[
     ("malformed YAML", "apiVersion: v1\nkind: [", &["error parsing STDIN"]),
     ("malformed JSON", r#"{"apiVersion":"v1","kind":"#, &["error parsing STDIN"]),
@@ -46,45 +46,45 @@ const OBJECTS: &[(&str, &str, &[&str])] = &[
         &["metadata.name: Invalid value: \"a.b\"", "must not contain dots"],
     ),
     (
-        "a label that is none",
+        "an invalid label value",
         "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a, labels: {k: 'no spaces'}}",
         &["metadata.labels: Invalid value: \"no spaces\""],
     ),
     (
-        "a label key that is none",
+        "an invalid label key",
         "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a, labels: {-k: v}}",
         &["metadata.labels: Invalid value: \"-k\""],
     ),
     (
-        "an annotation key that is none",
+        "an invalid annotation key",
         "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a, annotations: {'b ad': v}}",
         &["metadata.annotations: Invalid value: \"b ad\""],
     ),
-    ("a key that is none", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\ndata: {'a/b': c}", &["data[a/b]"]),
-    ("a value that is no base64", "apiVersion: v1\nkind: Secret\nmetadata: {name: a}\ndata: {k: '%%'}", &["base64"]),
+    ("an invalid data key", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\ndata: {'a/b': c}", &["data[a/b]"]),
+    ("invalid base64", "apiVersion: v1\nkind: Secret\nmetadata: {name: a}\ndata: {k: '%%'}", &["base64"]),
     (
-        "another namespace than the request's",
+        "a namespace that differs from the request's",
         "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a, namespace: elsewhere}",
         &["namespace"],
     ),
     (
-        "a role of no verbs",
+        "a role without verbs",
         "apiVersion: rbac.authorization.k8s.io/v1\nkind: Role\nmetadata: {name: a}\nrules: [{apiGroups: [''], resources: [pods]}]",
         &["rules[0].verbs: Required value"],
     ),
     (
-        "a binding to no role",
+        "a binding to an invalid role kind",
         "apiVersion: rbac.authorization.k8s.io/v1\nkind: RoleBinding\nmetadata: {name: a}\nroleRef: {apiGroup: rbac.authorization.k8s.io, kind: Rule, name: x}",
         &["roleRef.kind: Unsupported value: \"Rule\""],
     ),
     (
-        "a lease of no duration",
+        "a lease with zero duration",
         "apiVersion: coordination.k8s.io/v1\nkind: Lease\nmetadata: {name: a}\nspec: {leaseDurationSeconds: 0}",
         &["spec.leaseDurationSeconds", "must be greater than 0"],
     ),
 ];
 
-/// Commands that are refused, and parts of the answer.
+/// Commands that must fail, and the expected parts of their errors.
 const COMMANDS: &[(&str, &[&str])] = &[
     ("get configmap nope -n bad", &["Error from server (NotFound): configmaps \"nope\" not found"]),
     ("get nopes", &["the server doesn't have a resource type \"nopes\""]),
@@ -116,7 +116,7 @@ const COMMANDS: &[(&str, &[&str])] = &[
 ];
 
 #[test]
-fn a_wrong_request_is_answered_with_the_value_and_changes_nothing() {
+fn bad_request_names_value_and_changes_nothing() {
     let cluster = Cluster::start(1).unwrap();
     let admin = cluster.newest(0);
     admin.prints("create namespace bad", "", &["created"]).unwrap();
@@ -134,9 +134,9 @@ fn a_wrong_request_is_answered_with_the_value_and_changes_nothing() {
     for (line, parts) in COMMANDS {
         steps.step(&format!("kubectl {line}"), || admin.refuses(line, "", parts).map(drop));
     }
-    steps.step("an update of what has changed meanwhile", || conflict(&admin));
+    steps.step("an update of a stale object", || conflict(&admin));
     steps.step("requests that kubectl does not send", || raw(&admin));
-    steps.step("all that changed nothing", || {
+    steps.step("none of the requests changed anything", || {
         let after = state(&admin)?;
         ensure!(before == after, "{before} became {after}");
         Ok(())
@@ -144,10 +144,10 @@ fn a_wrong_request_is_answered_with_the_value_and_changes_nothing() {
     steps.end();
 }
 
-/// What is there, with revisions.
+/// Lists the stored objects with their revisions.
 fn state(kubectl: &Kubectl) -> Result<String> {
     let columns = "custom-columns=K:.kind,N:.metadata.name,R:.metadata.resourceVersion,D:.data.k";
-    // The CA's ConfigMap is the controllers', which may still be at it.
+    // Skip the CA ConfigMap, which a controller may still be writing.
     let which = "-n bad --field-selector metadata.name!=kube-root-ca.crt --ignore-not-found";
     let kinds = "configmaps,secrets,roles,rolebindings,leases";
     let found = kubectl.prints(&format!("get {kinds} {which} -o {columns}"), "", &["there"])?;
@@ -164,10 +164,10 @@ fn conflict(kubectl: &Kubectl) -> Result<()> {
     Ok(())
 }
 
-/// A request's name, method, path and body; the code of the answer and parts of it.
+/// A case's name, method, path and body, and the expected status code and response parts.
 type Raw<'a> = (&'a str, &'a str, &'a str, &'a str, u16, &'a [&'a str]);
 
-/// Through `kubectl proxy`, which adds the credentials.
+/// Sends raw requests through `kubectl proxy`, which adds the credentials.
 fn raw(kubectl: &Kubectl) -> Result<()> {
     let proxy = kubectl.follow("proxy --port=0")?;
     let says = proxy.says("Starting to serve on")?;
@@ -183,14 +183,14 @@ fn raw(kubectl: &Kubectl) -> Result<()> {
         ("a value over its limit", "POST", path, &value, 422, &["Too long"]),
         ("deeply nested", "POST", path, &deep, 400, &["BadRequest"]),
         ("an empty body", "POST", path, "", 400, &["BadRequest"]),
-        ("no JSON", "POST", path, "{]", 400, &["BadRequest"]),
-        ("a field twice", "POST", &format!("{path}?fieldValidation=Strict"), &twice, 400, &["duplicate field"]),
+        ("invalid JSON", "POST", path, "{]", 400, &["BadRequest"]),
+        ("a duplicate field", "POST", &format!("{path}?fieldValidation=Strict"), &twice, 400, &["duplicate field"]),
         ("a wrong method", "PUT", path, "{}", 405, &["MethodNotAllowed"]),
         ("a wrong dry run", "POST", &format!("{path}?dryRun=Some"), &named(""), 422, &["dryRun"]),
         ("another kind", "POST", "/api/v1/namespaces/bad/secrets", &named(""), 400, &["ConfigMap"]),
-        ("an update without an object", "PUT", &format!("{path}/a"), &named(""), 404, &["not found"]),
-        ("an unknown patch", "PATCH", &format!("{path}/there"), "{}", 415, &["UnsupportedMediaType"]),
-        ("a name in the path, another inside", "PUT", &format!("{path}/there"), &named(""), 400, &["the name"]),
+        ("an update of a missing object", "PUT", &format!("{path}/a"), &named(""), 404, &["not found"]),
+        ("an unknown patch type", "PATCH", &format!("{path}/there"), "{}", 415, &["UnsupportedMediaType"]),
+        ("different names in the path and the body", "PUT", &format!("{path}/there"), &named(""), 400, &["the name"]),
     ];
     for (name, method, path, body, code, parts) in rows {
         let reply = request(to, method, path, body.as_bytes(), LIMIT).with_context(|| name.to_string())?;

@@ -1,4 +1,5 @@
-//! `mesh check`: a healthy cluster has nothing that fails; what is broken is named by its line, with a remedy and a code.
+//! Tests `mesh check`. A healthy cluster passes; a fault is reported by the right check, with a suggested fix and a
+//! non-zero exit code.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -8,16 +9,16 @@ use anyhow::{Context, Result, ensure};
 use cluster::{Ended, Program, Sandbox, Steps, eventually, mesh};
 use serde_json::Value;
 
-/// How long a change may take to be seen on a busy machine.
+/// How long a change may take to be reported on a busy machine.
 const SEEN: Duration = Duration::from_secs(60);
 
-/// How long one look may take, whoever is down: every question has 3 s, and they are asked together.
+/// The timeout for one run, whichever nodes are down. Each query has 3 s, and they run concurrently.
 const LOOK: Duration = Duration::from_secs(30);
 
-/// Lines about this machine, which tests share with others: how they are is not the cluster's matter.
+/// Checks of the host, which other tests share. Their state says nothing about the cluster.
 const MACHINE: &[&str] = &["disk latency", "disk space", "memory", "open files"];
 
-/// What a look found: each line's state, and all of its words.
+/// The result of one run: each check's state and full JSON.
 struct Look {
     code: Option<i32>,
     lines: BTreeMap<String, (String, String)>,
@@ -25,22 +26,22 @@ struct Look {
 
 impl Look {
     fn of(ended: &Ended) -> Result<Self> {
-        let found: Vec<Value> = serde_json::from_str(&ended.stdout).with_context(|| format!("no lines: {ended}"))?;
+        let found: Vec<Value> = serde_json::from_str(&ended.stdout).with_context(|| format!("invalid JSON output: {ended}"))?;
         let text = |line: &Value, field: &str| line[field].as_str().unwrap_or_default().to_owned();
         let lines = found.iter().map(|line| (text(line, "name"), (text(line, "state"), line.to_string())));
         let look = Self { code: ended.code, lines: lines.collect() };
         for (name, (state, words)) in &look.lines {
-            ensure!(words.contains("\"remedy\"") == (state != "ok"), "{name} has a remedy where it is not ok: {words}");
+            ensure!(words.contains("\"remedy\"") == (state != "ok"), "{name} must suggest a fix exactly when it is not ok: {words}");
         }
         let failed = look.lines.values().any(|(state, _)| state == "fail");
-        ensure!(failed == (look.code != Some(0)), "the code does not tell what fails: {ended}");
+        ensure!(failed == (look.code != Some(0)), "the exit code does not match the results: {ended}");
         Ok(look)
     }
 
-    /// This line is in this state, and its words hold this.
+    /// Asserts that a check has this state and contains this text.
     fn tells(&self, name: &str, state: &str, part: &str) -> Result<()> {
-        let (found, words) = self.lines.get(name).with_context(|| format!("no line {name}: {:#?}", self.lines))?;
-        ensure!(found == state && words.contains(part), "{name} should be {state} and tell {part:?}: {words}");
+        let (found, words) = self.lines.get(name).with_context(|| format!("no check named {name}: {:#?}", self.lines))?;
+        ensure!(found == state && words.contains(part), "{name} should be {state} and contain {part:?}: {words}");
         Ok(())
     }
 }
@@ -49,16 +50,16 @@ fn look(sandbox: &Sandbox, node: &str) -> Result<Look> {
     Look::of(&sandbox.on(node, "check -o json").limit(LOOK).run()?)
 }
 
-/// Looks until these lines are so.
+/// Repeats the run until these checks have the expected state and text.
 fn finds(sandbox: &Sandbox, node: &str, rows: &[(&str, &str, &str)]) -> Result<()> {
-    eventually(&format!("{node} finds {rows:?}"), SEEN, || {
+    eventually(&format!("{node} reports {rows:?}"), SEEN, || {
         let look = look(sandbox, node)?;
         rows.iter().try_for_each(|(name, state, part)| look.tells(name, state, part))
     })
 }
 
 fn healthy(sandbox: &Sandbox, node: &str) -> Result<()> {
-    eventually(&format!("{node} is well"), SEEN, || {
+    eventually(&format!("{node} is healthy"), SEEN, || {
         let look = look(sandbox, node)?;
         let ill: Vec<_> = look.lines.iter().filter(|(name, _)| !MACHINE.contains(&name.as_str())).collect();
         let ill: Vec<_> = ill.into_iter().filter(|(_, (state, _))| state != "ok").collect();
@@ -78,13 +79,13 @@ fn healthy(sandbox: &Sandbox, node: &str) -> Result<()> {
             "disk latency",
         ];
         wanted.iter().try_for_each(|name| {
-            ensure!(look.lines.contains_key(*name), "no line {name}: {:#?}", look.lines);
+            ensure!(look.lines.contains_key(*name), "no check named {name}: {:#?}", look.lines);
             Ok(())
         })
     })
 }
 
-/// The machine that runs this test, with one port that is taken.
+/// Runs the preflight checks on the test host, with one port in use.
 fn before() -> Result<()> {
     let taken = TcpListener::bind("127.0.0.1:0")?;
     let ended = Program::new(mesh(), "check --pre -o json --data-dir /none/such --api-listen")
@@ -95,35 +96,35 @@ fn before() -> Result<()> {
     look.tells("packet filter", "ok", "nftables")?;
     for name in ["kernel", "control groups", "containerd", "runc", "tun", "mtu", "clock", "disk latency", "disk space"]
     {
-        ensure!(look.lines.contains_key(name), "no line {name}: {:#?}", look.lines);
+        ensure!(look.lines.contains_key(name), "no check named {name}: {:#?}", look.lines);
     }
     let words = Program::new(mesh(), "check --pre --no-pods --api-listen").arg(taken.local_addr()?.to_string());
     words.limit(LOOK).run()?.refuses(&["checks failed: ", "ports"]).map(drop)
 }
 
 #[test]
-fn what_is_broken_is_named_with_a_remedy() {
+fn reports_faults_with_suggested_fixes() {
     let sandbox = Sandbox::start("check", 3).unwrap();
     let mut steps = Steps::new();
-    steps.step("a machine is looked at before it is a node", before);
-    steps.step("a healthy cluster has no line that is not ok", || {
+    steps.step("preflight checks run before the machine is a node", before);
+    steps.step("a healthy cluster passes every check", || {
         sandbox.names().iter().try_for_each(|node| healthy(&sandbox, node))
     });
-    steps.step("a data plane that hangs is told by its node and by the others", || {
+    steps.step("a hung data plane is reported by its node and by the others", || {
         sandbox.chaos("pause node-3 --only dataplane")?;
         finds(&sandbox, "node-3", &[("dataplane", "fail", "kill -CONT"), ("dns", "fail", "port 53")])?;
-        finds(&sandbox, "node-1", &[("paths", "fail", "silent: node-3"), ("members", "ok", "2 of 2 answer")])?;
+        finds(&sandbox, "node-1", &[("paths", "fail", "unreachable: node-3"), ("members", "ok", "2 of 2 other members respond")])?;
         sandbox.chaos("heal")?;
         healthy(&sandbox, "node-1")
     });
-    steps.step("a killed node is told as down, and the quorum holds", || {
+    steps.step("a killed node is reported as down, and the quorum holds", || {
         sandbox.dev("kill node-3")?;
         let rows =
-            [("members", "fail", "silent: node-3"), ("voters", "warn", "start node-3"), ("quorum", "ok", "leads")];
+            [("members", "fail", "unreachable: node-3"), ("voters", "warn", "start node-3"), ("quorum", "ok", "is the leader")];
         finds(&sandbox, "node-1", &rows)?;
-        sandbox.on("node-3", "check").run()?.refuses(&["mesh does not run here", "mesh up"]).map(drop)
+        sandbox.on("node-3", "check").run()?.refuses(&["mesh is not running", "mesh up"]).map(drop)
     });
-    steps.step("a lost quorum is told, and by when to mend it", || {
+    steps.step("a lost quorum is reported, with the deadline for fixing it", || {
         sandbox.dev("kill node-2")?;
         finds(&sandbox, "node-1", &[("quorum", "fail", "majority"), ("ready", "fail", "voters")])
     });

@@ -1,4 +1,4 @@
-//! `docker-compose.yml`: five nodes as containers, used as its first lines say.
+//! Tests `docker-compose.yml`: five nodes in containers, used as its header comment describes.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use testkit::image::Image;
 
 const WEB: &str = include_str!("services/web.yaml");
 
-/// The project's name, which its containers and its network carry.
+/// The project name, which prefixes its containers and network.
 const PROJECT: &str = "mesh-test";
 
-/// How long five nodes may take to find together, and a dead one to be told, on a busy machine.
+/// How long five nodes may take to join, or a dead one to be reported, on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
 const PODS: &[Row] = &[
@@ -35,18 +35,18 @@ const BATTERIES: &[Row] = &[
 ];
 
 #[test]
-fn five_nodes_in_containers_are_a_cluster() {
+fn five_containers_form_a_cluster() {
     let compose = Compose::start(PROJECT).unwrap();
     let mut steps = Steps::new();
-    if steps.step("five containers find together", || up(&compose)) {
+    if steps.step("five containers form a cluster", || up(&compose)) {
         let (first, second) = (kubectl(&compose, 1).unwrap(), kubectl(&compose, 2).unwrap());
         steps.step("pods run in them", || PODS.iter().try_for_each(|row| row.run(&first, "a")));
         steps.step("pods call a Service by name", || call(&first));
-        steps.step("figures, scaling, the past, ways in and policies are there", || batteries(&compose, &first));
-        steps.step("`mesh chaos` breaks them, and mends them", || broken(&compose));
-        steps.step("it breaks nobody else's containers", || spared(&compose));
-        steps.step("a killed node is missed, and nothing else", || killed(&compose, &second));
-        steps.step("it comes back", || back(&compose, &first));
+        steps.step("metrics, autoscaling, monitoring history, ingress and policies work", || batteries(&compose, &first));
+        steps.step("`mesh chaos` injects and heals faults", || broken(&compose));
+        steps.step("`mesh chaos` leaves other containers alone", || spared(&compose));
+        steps.step("a killed node becomes NotReady, and the rest keeps working", || killed(&compose, &second));
+        steps.step("the killed node comes back", || back(&compose, &first));
     }
     steps.end();
 }
@@ -71,18 +71,18 @@ fn up(compose: &Compose) -> Result<()> {
     Ok(())
 }
 
-/// kubectl that talks to the port this node has on this machine.
+/// Returns kubectl for the node's published port on the host.
 fn kubectl(compose: &Compose, number: usize) -> Result<Kubectl> {
     let node = format!("node-{number}");
     let server = format!("mesh kubeconfig --server https://127.0.0.1:{}", 6442 + number);
     let path = compose.root().join(format!("{node}.kubeconfig"));
     std::fs::write(&path, compose.within(&node, &server)?.prints(&["server: https://127.0.0.1"])?)?;
-    Ok(Kubectl::new(clients().last().context("a kubectl is there")?, compose.root(), path))
+    Ok(Kubectl::new(clients().last().context("a kubectl is installed")?, compose.root(), path))
 }
 
 fn call(kubectl: &Kubectl) -> Result<()> {
     let exec = "exec -n a deployment/caller -- timeout 10 wget -q -O - http://web/";
-    eventually("an answer", LIMIT, || kubectl.prints(exec, "", &["web-"])).map(drop)
+    eventually("a response", LIMIT, || kubectl.prints(exec, "", &["web-"])).map(drop)
 }
 
 fn batteries(compose: &Compose, kubectl: &Kubectl) -> Result<()> {
@@ -92,7 +92,7 @@ fn batteries(compose: &Compose, kubectl: &Kubectl) -> Result<()> {
     Ok(())
 }
 
-/// Each fault that needs no time is seen where it acts; nothing waits for what the cluster makes of it.
+/// Injects faults and checks that each is applied, without waiting for the cluster to react.
 fn broken(compose: &Compose) -> Result<()> {
     let chaos = |arguments: &str| compose.chaos(PROJECT, arguments).run()?.prints(&[]);
     let filter = || compose.within("node-5", "nft list ruleset")?.prints(&[]);
@@ -105,22 +105,22 @@ fn broken(compose: &Compose) -> Result<()> {
     ensure!(hooks.contains("20"), "{hooks}");
     let status = chaos("status")?;
     for fault in ["partition from node-4", "loss of 20 % from node-3", "slow-disk by 20 ms", "pause of dataplane"] {
-        ensure!(status.contains(fault), "{fault} is not on: {status}");
+        ensure!(status.contains(fault), "{fault} is not active: {status}");
     }
     chaos("heal node-5")?;
     let left = filter()?;
-    ensure!(!left.contains("mesh-chaos"), "healed, and yet: {left}");
-    ensure!(chaos("status")?.contains("nothing is broken"), "something is still on");
+    ensure!(!left.contains("mesh-chaos"), "rules remain after healing: {left}");
+    ensure!(chaos("status")?.contains("no active faults"), "a fault is still active");
     Ok(())
 }
 
-/// A container of somebody's project without the label, and one that is not there.
+/// Checks that `mesh chaos` rejects a container without the opt-in label, and a missing project.
 fn spared(compose: &Compose) -> Result<()> {
     const THEIRS: &str = "create --label com.docker.compose.project=theirs --label com.docker.compose.service=db \
                           --network mesh-test_mesh --ip 10.83.7.200 --name theirs mesh";
     compose.docker(THEIRS).run()?.prints(&[])?;
     compose.chaos("theirs", "kill db").run()?.refuses(&["db of \"theirs\"", "mesh.chaos=allowed", "--yes-break-it"])?;
-    compose.chaos("none-such", "kill db").run()?.refuses(&["no compose project \"none-such\""])?;
+    compose.chaos("none-such", "kill db").run()?.refuses(&["Compose project \"none-such\" not found"])?;
     compose.docker("rm theirs").run()?.prints(&[]).map(drop)
 }
 

@@ -1,4 +1,4 @@
-//! Controllers run on the leader, whoever that is. Their decisions have tests of their own.
+//! Tests that controllers run on whichever node is the leader. Their logic has its own unit tests.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -7,27 +7,27 @@ use anyhow::{Result, ensure};
 use cluster::{Cluster, Kubectl, Steps, eventually};
 use serde_json::json;
 
-/// How long controllers may take on two cores that run all nodes and clients.
+/// How long controllers may take on two cores shared by all nodes and clients.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Objects in the namespace that is deleted while the leader dies: more than one run deletes.
+/// The number of objects in the namespace that is deleted while the leader dies. It is more than one run deletes.
 const OBJECTS: usize = 800;
 
 #[test]
-fn controllers_do_their_work_and_go_on_when_the_leader_dies() {
+fn controllers_work_and_survive_leader_failure() {
     let mut cluster = Cluster::start(3).unwrap();
     let mut steps = Steps::new();
     let kubectl = cluster.newest(0);
-    steps.step("a new namespace is furnished", || furnished(&kubectl, "fresh"));
-    steps.step("what is taken from it comes back", || comes_back(&kubectl));
-    steps.step("a namespace says what holds it, and goes once nothing does", || held(&kubectl));
-    steps.step("dependents go after their owner", || cascade(&kubectl, "background", false));
-    steps.step("dependents go before their owner", || cascade(&kubectl, "foreground", false));
-    steps.step("orphans stay", || cascade(&kubectl, "orphan", true));
-    steps.step("those that own each other in a circle go", || circle(&kubectl));
-    steps.step("a token in a Secret speaks for its account, and goes with it", || token(&kubectl));
-    steps.step("a role is made of others", || aggregated(&kubectl));
-    steps.step("a full namespace goes although the leader dies meanwhile", || leader_dies(&mut cluster));
+    steps.step("a new namespace gets its ServiceAccount and root CA", || furnished(&kubectl, "fresh"));
+    steps.step("deleted or modified defaults are restored", || comes_back(&kubectl));
+    steps.step("a terminating namespace reports what blocks it, and is deleted once nothing does", || held(&kubectl));
+    steps.step("background deletion removes dependents after their owner", || cascade(&kubectl, "background", false));
+    steps.step("foreground deletion removes dependents before their owner", || cascade(&kubectl, "foreground", false));
+    steps.step("orphan deletion keeps dependents", || cascade(&kubectl, "orphan", true));
+    steps.step("objects in an ownership cycle are deleted", || circle(&kubectl));
+    steps.step("a token Secret authenticates as its account and is deleted with it", || token(&kubectl));
+    steps.step("ClusterRoles are aggregated", || aggregated(&kubectl));
+    steps.step("a large namespace is deleted although the leader dies meanwhile", || leader_dies(&mut cluster));
     steps.end();
 }
 
@@ -153,10 +153,10 @@ fn leader_dies(cluster: &mut Cluster) -> Result<()> {
         let metadata = json!({ "name": format!("c{number}"), "namespace": "full" });
         writeln!(objects, "---\n{}", json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata }))?;
     }
-    // Checked by the server alone: this client reads the whole API description again for each object.
+    // Skip client-side validation, which rereads the whole OpenAPI document for each object.
     kubectl.prints("create --validate=false -f - -o name", &objects, &["configmap/c0"])?;
     kubectl.prints("delete namespace full --wait=false", "", &["deleted"])?;
-    let left = eventually("the first to go", LIMIT, || {
+    let left = eventually("the first objects are deleted", LIMIT, || {
         let left = kubectl.prints("get configmaps -n full -o name", "", &[])?.lines().count();
         ensure!(left < OBJECTS, "{left} are left");
         Ok(left)
@@ -165,6 +165,6 @@ fn leader_dies(cluster: &mut Cluster) -> Result<()> {
     println!("    {left} of {OBJECTS} objects were left when the leader died");
     gone(&kubectl, "namespace full")?;
     let rest = kubectl.prints("get configmaps -n full -o name", "", &[])?;
-    ensure!(rest.trim().is_empty(), "left in a namespace that is gone: {rest}");
+    ensure!(rest.trim().is_empty(), "objects remain in a deleted namespace: {rest}");
     furnished(&kubectl, "after")
 }

@@ -1,4 +1,5 @@
-//! Kinds that a definition adds: through any node at once, like built-in ones in all that kubectl does, gone with their definition.
+//! Tests custom resources. They are served by every node at once, behave like built-in kinds in kubectl, and are
+//! deleted with their CRD.
 
 use std::time::Duration;
 
@@ -6,36 +7,36 @@ use anyhow::Result;
 use cluster::{Cluster, Kubectl, Steps, eventually};
 use serde_json::{Value, json};
 
-/// How long what controllers do may take on a busy machine.
+/// How long controllers may take on a busy machine.
 const LIMIT: Duration = Duration::from_secs(30);
 
 const DEFINITION: &str = "crontabs.stable.example.com";
 
 #[test]
-fn kinds_that_a_definition_adds_are_like_any_other() {
+fn custom_resources_behave_like_built_in_kinds() {
     let mut cluster = Cluster::start(3).unwrap();
     let mut steps = Steps::new();
     let (first, second) = (cluster.newest(0), cluster.newest(1));
-    steps.step("a definition counts on every node as soon as it is established", || {
+    steps.step("a CRD is served by every node as soon as it is established", || {
         first.prints("apply -f -", &definition().to_string(), &["created"])?;
         first.prints(&format!("wait --for=condition=Established crd/{DEFINITION} --timeout=30s"), "", &["met"])?;
         second.prints("get crontabs", "", &[]).map(drop)
     });
     steps.step("objects are defaulted, shown, explained and scaled", || used(&second));
-    steps.step("what its schema or its rules refuse is refused", || refused(&first));
-    steps.step("another version is another view of the same objects", || {
+    steps.step("objects that violate the schema or its rules are rejected", || refused(&first));
+    steps.step("another version serves the same objects", || {
         let path = "/apis/stable.example.com/v1beta1/namespaces/default/crontabs/one";
         first.prints(&format!("get --raw {path}"), "", &["stable.example.com/v1beta1", "* * * * */5"]).map(drop)
     });
-    steps.step("they go with their owner, and with their namespace", || collected(&first));
-    steps.step("another leader serves them, too", || {
+    steps.step("custom resources are deleted with their owner and with their namespace", || collected(&first));
+    steps.step("a new leader also serves them", || {
         let leader = cluster.leader()?;
         cluster.nodes[leader].kill9()?;
         let left = cluster.newest((leader + 1) % 3);
         eventually("get ct one", LIMIT, || left.prints("get ct one", "", &["* * * * */5"]).map(drop))?;
         cluster.restart(leader)
     });
-    steps.step("a definition takes its objects with it", || {
+    steps.step("deleting a CRD deletes its objects", || {
         let left = cluster.newest(1);
         eventually("delete crd", LIMIT, || {
             left.prints(&format!("delete crd {DEFINITION}"), "", &["deleted"]).map(drop)
@@ -94,7 +95,7 @@ fn used(kubectl: &Kubectl) -> Result<()> {
     kubectl.prints("explain crontab.spec", "", &["What is to run, and when.", "cronSpec"])?;
     kubectl.prints("scale crontab one --replicas=3", "", &["scaled"])?;
     kubectl.prints("get ct one -o jsonpath={.spec.replicas}/{.metadata.generation}", "", &["3/2"])?;
-    // As people do it: the same file once more, and then another.
+    // Apply the same file again, then a changed one.
     kubectl.prints("apply -f -", &crontab("one", &spec), &["unchanged"])?;
     kubectl.prints("apply -f -", &crontab("one", &json!({ "cronSpec": "* * * * */5", "most": 9 })), &["configured"])?;
     kubectl.prints("apply --server-side --force-conflicts -f -", &crontab("one", &spec), &["applied"]).map(drop)

@@ -1,5 +1,5 @@
-//! Damaged data directories: a node names the file and the remedy, or repairs what a power cut may leave; it never
-//! goes on with something wrong.
+//! Tests damaged data directories. A node must name the file and the fix, or repair what a power loss can cause. It
+//! must never run on corrupt data.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -10,23 +10,23 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cluster::{Cluster, Launch, Steps, eventually};
 
-/// Objects in the log, so that its middle lies well behind its head.
+/// The number of objects written, so that the middle of the log is well past its header.
 const OBJECTS: usize = 30;
 
 /// How long a node may take to catch up and be promoted, on a busy machine.
 const RECOVERY: Duration = Duration::from_secs(90);
 
-/// What is done, to which file, how, and parts of what the node says then.
+/// A case's description, file, damage function and expected error parts.
 type Row = (&'static str, PathBuf, Harm, &'static [&'static str]);
 
 /// Damages a file.
 type Harm = fn(&Path) -> Result<()>;
 
 #[test]
-fn a_damaged_data_directory_is_named_or_repaired() {
+fn damaged_data_directory_is_reported_or_repaired() {
     let mut cluster = Cluster::start(1).unwrap();
     let mut steps = Steps::new();
-    steps.step("something is stored", || {
+    steps.step("objects are stored", || {
         let object = |number| format!("---\napiVersion: v1\nkind: ConfigMap\nmetadata: {{name: c{number}}}\n");
         let objects: String = (0..OBJECTS).map(object).collect();
         cluster.newest(0).prints("create -n default -f -", &objects, &["c29 created"])?;
@@ -37,22 +37,22 @@ fn a_damaged_data_directory_is_named_or_repaired() {
     let rows: [Row; 8] = [
         ("the identity is garbled", dir.join("identity/node.identity"), garble, &["node.identity", "damaged"]),
         (
-            "the identity is something else",
+            "the identity file has foreign content",
             dir.join("identity/node.identity"),
             replace,
             &["node.identity", "not a mesh identity"],
         ),
         (
-            "the identity may be read by others",
+            "the identity is readable by others",
             dir.join("identity/node.identity"),
             expose,
             &["node.identity", "chmod 600"],
         ),
-        ("the membership is cut", dir.join("member.json"), cut, &["member.json is damaged", "--replace"]),
-        ("the cluster key is cut", dir.join("cluster.key"), cut, &["cluster.key is damaged"]),
-        ("the disk key is another", dir.join("disk.key"), garble, &["log"]),
-        ("a bit rots in the middle of the log", log, garble, &["damaged", "byte", "No other voter", "mesh restore"]),
-        ("a foreign file lies in the log", dir.join("raft/notes.txt"), replace, &["notes.txt"]),
+        ("the membership file is truncated", dir.join("member.json"), cut, &["member.json is damaged", "--replace"]),
+        ("the cluster key is truncated", dir.join("cluster.key"), cut, &["cluster.key is damaged"]),
+        ("the disk key is wrong", dir.join("disk.key"), garble, &["log"]),
+        ("a bit is flipped in the middle of the log", log, garble, &["damaged", "byte", "No other voter", "mesh restore"]),
+        ("a foreign file is in the log directory", dir.join("raft/notes.txt"), replace, &["notes.txt"]),
     ];
     for (name, path, harm, parts) in rows {
         steps.step(name, || harmed(&mut cluster, &path, harm, parts));
@@ -62,8 +62,8 @@ fn a_damaged_data_directory_is_named_or_repaired() {
         cluster.restart(0)?;
         all_there(&cluster)
     });
-    steps.step("without its data, or without what makes it a member, a node founds nothing", || no_data(&mut cluster));
-    steps.step("who deletes the note of it, too, founds anew", || {
+    steps.step("a node without its data or its membership file does not create a new cluster", || no_data(&mut cluster));
+    steps.step("deleting the marker file as well creates a new cluster", || {
         let node = &mut cluster.nodes[0];
         node.stop()?;
         std::fs::remove_dir_all(&node.dir)?;
@@ -75,7 +75,7 @@ fn a_damaged_data_directory_is_named_or_repaired() {
 }
 
 #[test]
-fn a_voter_with_a_damaged_log_refills_it_and_keeps_its_volumes() {
+fn voter_refills_damaged_log_and_keeps_volumes() {
     let mut cluster = Cluster::start(3).unwrap();
     let mut steps = Steps::new();
     let node = (cluster.leader().unwrap() + 1) % 3;
@@ -87,7 +87,7 @@ fn a_voter_with_a_damaged_log_refills_it_and_keeps_its_volumes() {
         ensure!(std::fs::read_to_string(&volume)? == "precious");
         Ok(())
     };
-    steps.step("a voter's log rots while it is off", || {
+    steps.step("a voter's log is corrupted while it is stopped", || {
         // Peers persist each other's log positions every few seconds. The next record includes this node's.
         let positions = || std::fs::read(cluster.nodes[(node + 1) % 3].dir.join("standings")).ok();
         let before = positions();
@@ -97,13 +97,13 @@ fn a_voter_with_a_damaged_log_refills_it_and_keeps_its_volumes() {
             Ok(())
         })?;
         cluster.nodes[node].stop()?;
-        std::fs::create_dir_all(volume.parent().context("it has a parent")?)?;
+        std::fs::create_dir_all(volume.parent().context("the path has a parent")?)?;
         std::fs::write(&volume, "precious")?;
         garble(&segments(&dir)?[0])
     });
-    steps.step("it starts, copies the log again, and votes only after that", || {
+    steps.step("the voter starts, copies the log again, and votes only after that", || {
         cluster.nodes[node].launch(Launch::Up, "")?;
-        eventually("its recovery", RECOVERY, || {
+        eventually("the voter recovers", RECOVERY, || {
             let log = cluster.nodes[node].log();
             let parts = ["the Raft log is damaged", "it does not vote until", "disk is up to date again"];
             ensure!(parts.iter().all(|part| log.contains(part)), "{log}");
@@ -117,7 +117,7 @@ fn a_voter_with_a_damaged_log_refills_it_and_keeps_its_volumes() {
         std::fs::remove_file(dir.join("member.json"))?;
         let other = &cluster.nodes[(node + 1) % 3];
         let line = cluster.line.replace(&cluster.nodes[0].ports.control.to_string(), &other.ports.control.to_string());
-        eventually("its removal", RECOVERY, || {
+        eventually("the old member is removed", RECOVERY, || {
             other.command(&format!("remove n{}", node + 1)).run()?.prints(&["removed"])
         })?;
         cluster.nodes[node].launch(Launch::Join(&line), "--replace")?;
@@ -128,7 +128,7 @@ fn a_voter_with_a_damaged_log_refills_it_and_keeps_its_volumes() {
     steps.end();
 }
 
-/// Harms a file; the node must refuse to start and name what is wrong; then takes the harm back.
+/// Damages a file, checks that the node fails to start with the right error, and restores the file.
 fn harmed(cluster: &mut Cluster, path: &Path, harm: Harm, parts: &[&str]) -> Result<()> {
     let before = std::fs::read(path).ok();
     harm(path).with_context(|| path.display().to_string())?;
@@ -141,13 +141,13 @@ fn harmed(cluster: &mut Cluster, path: &Path, harm: Harm, parts: &[&str]) -> Res
         std::fs::set_permissions(path, PermissionsExt::from_mode(0o600))?;
     }
     let said = ended?.refuses(parts)?;
-    ensure!(!said.contains("panicked"), "it panicked: {said}");
+    ensure!(!said.contains("panicked"), "the node panicked: {said}");
     cluster.restart(0)?;
     all_there(cluster)?;
     cluster.nodes[0].stop()
 }
 
-/// As where the disk is not mounted, and where one file is lost.
+/// Simulates an unmounted disk and a lost file.
 fn no_data(cluster: &mut Cluster) -> Result<()> {
     let dir = cluster.nodes[0].dir.clone();
     let away = dir.with_extension("away");
@@ -157,7 +157,7 @@ fn no_data(cluster: &mut Cluster) -> Result<()> {
     refuses(&["node \"n1\"", "is its disk mounted?", "n1.node"])?;
     std::fs::create_dir(&dir)?;
     refuses(&["is its disk mounted?"])?;
-    // Which fails if anything was made there.
+    // This fails if the node created anything in the directory.
     std::fs::remove_dir(&dir)?;
     std::fs::rename(&away, &dir)?;
     let member = dir.join("member.json");
@@ -175,7 +175,7 @@ fn all_there(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The files of the log, oldest first.
+/// Returns the Raft log's segments, oldest first.
 fn segments(dir: &Path) -> Result<Vec<PathBuf>> {
     let files: Vec<_> = std::fs::read_dir(dir.join("raft"))?.collect::<Result<_, _>>()?;
     let mut found: Vec<_> = files.iter().map(std::fs::DirEntry::path).collect();
@@ -184,10 +184,10 @@ fn segments(dir: &Path) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Flips one bit in the middle of what was written.
+/// Flips one bit in the middle of the written data.
 fn garble(path: &Path) -> Result<()> {
     let bytes = std::fs::read(path)?;
-    let end = bytes.iter().rposition(|byte| *byte != 0).context("it is empty")?;
+    let end = bytes.iter().rposition(|byte| *byte != 0).context("the file is empty")?;
     let at = end / 2;
     OpenOptions::new().write(true).open(path)?.write_at(&[bytes[at] ^ 1], u64::try_from(at)?)?;
     Ok(())

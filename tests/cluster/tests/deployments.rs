@@ -1,4 +1,4 @@
-//! Deployments as people use them: create, scale, roll out, look at the history, undo, delete.
+//! Tests a Deployment's lifecycle: create, scale, roll out, view the history, undo and delete.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/>.
 
 use cluster::{Row, Sandbox, Steps, becomes, refuses, row};
@@ -46,7 +46,7 @@ const LIFE: &[(&str, &[Row])] = &[
         ],
     ),
     (
-        "what cannot run leaves the old alone",
+        "a broken rollout keeps the old pods",
         &[
             row("set image -n NS deployment/web busybox=127.0.0.1:1/none:1", &["image updated"]),
             becomes("get -n NS pods", &["ImagePullBackOff", "Running"]),
@@ -66,7 +66,7 @@ const LIFE: &[(&str, &[Row])] = &[
 ];
 
 #[test]
-fn a_deployment_lives_as_the_guides_say() {
+fn deployment_lifecycle() {
     let sandbox = Sandbox::start("deployments", 1).unwrap();
     let kubectl = sandbox.newest("node-1");
     let mut steps = Steps::new();

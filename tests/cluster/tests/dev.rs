@@ -1,4 +1,4 @@
-//! `mesh dev` itself: nodes die and come back, and `down` leaves no trace, whatever state it finds.
+//! Tests `mesh dev`. Nodes can be killed and restarted, and `down` removes everything from any state.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -8,15 +8,15 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use cluster::{Program, Sandbox, Steps, eventually, mesh, row};
 
-/// How long a supervisor waits before it starts again what ended: as packaging/mesh-dataplane.service says.
+/// The supervisor's restart delay, as in `packaging/mesh-dataplane.service`.
 const RESTART: Duration = Duration::from_secs(1);
 
-/// How long a process may take to be there and known, on a busy machine.
+/// How long a process may take to start and be detected on a busy machine.
 const SEEN: Duration = Duration::from_secs(60);
 
-/// What of a sandbox is on this machine.
+/// Returns everything of a sandbox that exists on this machine.
 fn traces(name: &str) -> Result<Vec<String>> {
-    // Another sandbox's name may begin with this one's.
+    // Another sandbox's name may have this one as a prefix.
     let is_ours =
         |line: &&str| line.split_whitespace().any(|word| word.ends_with(name) || word.contains(&format!("{name}-")));
     let mut traces = Vec::new();
@@ -37,45 +37,45 @@ fn refused(arguments: &str, parts: &[&str]) -> Result<()> {
     Program::new(mesh(), &format!("dev {arguments}")).run()?.refuses(parts).map(drop)
 }
 
-/// Where a node's processes meet.
+/// Returns the runtime directory that a node's processes share.
 fn state_dir(sandbox: &Sandbox, node: &str) -> PathBuf {
     Path::new("/run/mesh-dev").join(&sandbox.name).join(node).join("mesh")
 }
 
-/// Starts a node's data plane as its unit would, and waits until it can be asked.
+/// Starts a node's data plane as its systemd unit would, and waits until it accepts connections.
 fn start_as_supervisor(sandbox: &Sandbox, node: &str) -> Result<Child> {
     let state = state_dir(sandbox, node);
     let program = Program::new(Path::new("nsenter"), &format!("--net=/run/netns/{}", sandbox.namespace(node)));
     let program = program.arg(mesh()).arg("dataplane").arg("--data-dir").arg(sandbox.home(node).join("data"));
     let mut child = program.arg("--state-dir").arg(&state).spawn()?;
     eventually("the supervised data plane listens", SEEN, || {
-        ensure!(child.try_wait()?.is_none(), "it ended");
-        ensure!(std::os::unix::net::UnixStream::connect(state.join("dataplane.sock")).is_ok(), "it does not");
+        ensure!(child.try_wait()?.is_none(), "the data plane exited");
+        ensure!(std::os::unix::net::UnixStream::connect(state.join("dataplane.sock")).is_ok(), "the socket does not accept connections");
         Ok(())
     })?;
     Ok(child)
 }
 
-/// The node feeds this data plane, which runs, and no other.
+/// Checks that the node configures this data plane process and that the process is running.
 fn feeds(sandbox: &Sandbox, node: &str, child: &mut Child) -> Result<()> {
-    eventually(&format!("{node} feeds process {}", child.id()), SEEN, || {
+    eventually(&format!("{node} configures process {}", child.id()), SEEN, || {
         let said = sandbox.on(node, "status -o json").run()?.prints(&[])?;
         let status: serde_json::Value = serde_json::from_str(&said)?;
         let dataplane = &status["dataplane"]["up"];
         ensure!(dataplane["pid"] == child.id() && dataplane["fed"] == true, "{}", status["dataplane"]);
         Ok(())
     })?;
-    ensure!(child.try_wait()?.is_none(), "it ended");
+    ensure!(child.try_wait()?.is_none(), "the data plane exited");
     Ok(())
 }
 
-/// How often `mesh` itself started a data plane.
+/// Returns how many times `mesh` itself has started a data plane.
 fn starts(sandbox: &Sandbox, node: &str) -> Result<usize> {
     let log = std::fs::read_to_string(sandbox.home(node).join("mesh.log"))?;
     Ok(log.matches("the data plane was started").count())
 }
 
-/// `mesh` finds the data plane that a supervisor started, and leaves it to him to start it again.
+/// Checks that `mesh` adopts a supervised data plane and leaves restarts to the supervisor.
 fn supervised(sandbox: &Sandbox, node: &str) -> Result<()> {
     sandbox.dev(&format!("kill {node} --only mesh"))?;
     sandbox.dev(&format!("kill {node} --only dataplane"))?;
@@ -85,24 +85,24 @@ fn supervised(sandbox: &Sandbox, node: &str) -> Result<()> {
     feeds(sandbox, node, &mut first)?;
     first.kill()?;
     first.wait()?;
-    // awaited: the pause of a supervisor, in which mesh could start its own
+    // awaited: the supervisor's restart delay, during which mesh could start its own data plane
     sleep(RESTART);
     let mut second = start_as_supervisor(sandbox, node)?;
     feeds(sandbox, node, &mut second)?;
-    ensure!(starts(sandbox, node)? == before, "mesh started one, too");
+    ensure!(starts(sandbox, node)? == before, "mesh also started a data plane");
     second.kill()?;
     second.wait()?;
     Ok(())
 }
 
 #[test]
-fn a_sandbox_survives_its_nodes_and_goes_without_a_trace() {
+fn sandbox_survives_node_failures_and_cleans_up() {
     let sandbox = Sandbox::start("dev", 2).unwrap();
     let mut steps = Steps::new();
-    steps.step("what it is asked wrongly is refused with a remedy", || {
+    steps.step("invalid commands are rejected with a suggested fix", || {
         refused("kill node-9 --name t-dev", &["no node \"node-9\"", "node-1 to node-2"])?;
         refused("start node-1 --name none-such", &["mesh dev up --name none-such"])?;
-        refused("up --nodes 0 --name t-zero", &["--nodes 0: give 1 to"])?;
+        refused("up --nodes 0 --name t-zero", &["--nodes 0: expected 1 to"])?;
         refused("up --name Bad_Name", &["Bad_Name", "lower case"])?;
         refused("up --nodes 1 --name t-dev", &["t-dev has 2 nodes"])
     });
@@ -113,20 +113,20 @@ fn a_sandbox_survives_its_nodes_and_goes_without_a_trace() {
         sandbox.dev("start node-2")?;
         row("get --raw /readyz", &["ok"]).run(&sandbox.newest("node-2"), "")
     });
-    steps.step("up starts whatever does not run", || {
+    steps.step("up starts whatever is not running", || {
         sandbox.dev("kill node-1 --only mesh")?;
         sandbox.dev("up --nodes 2")?;
         row("get --raw /readyz", &["ok"]).run(&sandbox.newest("node-1"), "")
     });
-    steps.step("a data plane that a supervisor started is used, and his to start again", || {
+    steps.step("a supervised data plane is adopted, and its supervisor restarts it", || {
         supervised(&sandbox, "node-1")
     });
-    steps.step("down leaves nothing, also of a node that is dead", || {
+    steps.step("down leaves nothing behind, even of a dead node", || {
         sandbox.dev("kill node-2")?;
         sandbox.dev("down")?;
         let left = traces(&sandbox.name)?;
         ensure!(left.is_empty(), "{left:#?}");
-        ensure!(sandbox.dev("down")?.contains("nothing there"), "down again finds something");
+        ensure!(sandbox.dev("down")?.contains("no such cluster"), "a second down found leftovers");
         Ok(())
     });
     steps.end();

@@ -1,5 +1,5 @@
-//! Devices that pods claim, of a driver whose manifest is written as for any cluster. Spec:
-//! <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
+//! Tests dynamic resource allocation with a driver that has a standard manifest.
+//! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
 
 use std::fs;
 use std::time::Duration;
@@ -27,7 +27,7 @@ const CLAIMS: &[Row] = &[
     row("wait --for=condition=Ready pod/own pod/shares-1 pod/shares-2 --timeout=60s", &["own condition met"]),
     row("exec own -c c -- sh -c 'env; ls /dev'", &["GPU_DEVICE_", "DRA_NODE=node-1", "gpu-"]),
     row("exec own -c without -- sh -c 'env; ls /dev'", &["!GPU_DEVICE_", "!gpu-"]),
-    // Both have the same device, so they are on its node.
+    // Both pods share one device, so they run on its node.
     row("get pods shares-1 shares-2 -o custom-columns=N:.spec.nodeName", &["!node-2"]),
     row("exec shares-2 -- env", &["GPU_DEVICE_", "DRA_NODE=node-1"]),
     row("get resourceclaim shared", &["allocated,reserved"]),
@@ -56,7 +56,7 @@ fn all(rows: &[Row], kubectl: &Kubectl) -> Result<()> {
     rows.iter().try_for_each(|row| row.run(kubectl, ""))
 }
 
-/// How often the driver of the first node was asked for something about the claim of a pod.
+/// Counts the calls of one kind that the first node's driver received for a pod's claim.
 fn asked(sandbox: &Sandbox, what: &str, pod: &str) -> usize {
     let journal = sandbox.home("node-1").join("kubelet/plugins/gpu.example.com/journal");
     let start = format!("{what} default/{pod}");
@@ -64,27 +64,27 @@ fn asked(sandbox: &Sandbox, what: &str, pod: &str) -> usize {
 }
 
 #[test]
-fn pods_have_the_devices_that_they_claim() {
+fn pods_get_claimed_devices() {
     let program = device_driver().unwrap();
     let sandbox = Sandbox::start("devices", 2).unwrap();
     sandbox.import("driver", Image::program("mesh.test/dra-driver:1", &program).unwrap()).unwrap();
     let kubectl = sandbox.newest("node-1");
     let mut steps = Steps::new();
     steps.step("a driver registers with its own manifest", || all(REGISTERED, &kubectl));
-    steps.step("pods have devices of their own, or share one", || all(CLAIMS, &kubectl));
+    steps.step("pods get exclusive or shared devices", || all(CLAIMS, &kubectl));
     steps.step("a pod waits until a device is free", || all(WAITS, &kubectl));
-    steps.step("a node's process that was killed neither asks twice nor forgets", || {
-        eventually("the driver is asked", LIMIT, || {
-            ensure!(asked(&sandbox, "prepare", "late") > 0, "nothing is made ready for the pod");
+    steps.step("a killed node process neither repeats nor forgets driver calls", || {
+        eventually("the driver is called", LIMIT, || {
+            ensure!(asked(&sandbox, "prepare", "late") > 0, "nothing is prepared for the pod");
             Ok(())
         })?;
         sandbox.dev("kill node-1 --only mesh")?;
         sandbox.dev("start node-1")?;
-        eventually("it takes an image", LIMIT, || sandbox.import("late", Image::busybox("mesh.test/late:1")?))?;
+        eventually("the node imports an image", LIMIT, || sandbox.import("late", Image::busybox("mesh.test/late:1")?))?;
         all(GONE, &kubectl)?;
         let counts =
             ["prepare", "unprepare"].map(|what| [asked(&sandbox, what, "late"), asked(&sandbox, what, "shared")]);
-        ensure!(counts == [[1, 1], [1, 1]], "asked more than once, or not at all: {counts:?}");
+        ensure!(counts == [[1, 1], [1, 1]], "expected exactly one call of each kind: {counts:?}");
         Ok(())
     });
     steps.end();

@@ -1,5 +1,6 @@
-//! IPv6 beside IPv4: pods and Services have addresses of both, which lead from every node to every other, whether the cluster was founded so or
-//! became so while it ran. Spec: <https://kubernetes.io/docs/concepts/services-networking/dual-stack/>.
+//! Tests dual-stack networking, both from cluster creation and when enabled later. Pods and Services get IPv4 and IPv6
+//! addresses that work between all nodes.
+//! Spec: <https://kubernetes.io/docs/concepts/services-networking/dual-stack/>.
 
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
@@ -9,11 +10,11 @@ use cluster::{Kubectl, Row, Sandbox, Steps, becomes, eventually, refuses, row, w
 
 const WEB: &str = include_str!("dual_stack/web.yaml");
 
-/// How long until every node knows of new endpoints.
+/// How long new endpoints may take to reach every node.
 const KNOWN: Duration = Duration::from_secs(20);
 
 const START: &[Row] = &[
-    // Nodes that get their second range while they run do so in any order.
+    // On a running cluster, nodes get their second range in any order.
     becomes(
         "get nodes -o jsonpath={.items[*].spec.podCIDRs}",
         &[r#"["10.42.0.0/24","fd00:42:"#, r#""fd00:42::/64"]"#, r#""fd00:42:0:1::/64"]"#],
@@ -36,7 +37,7 @@ const START: &[Row] = &[
     ),
 ];
 
-/// A Service gives up its second family and gets one again; another range of addresses is used, and stays as long as that.
+/// A Service drops and regains its second IP family. An extra ServiceCIDR cannot be deleted while it is in use.
 const CHANGES: &[Row] = &[
     row(r#"patch -n a service web -p {"spec":{"ipFamilyPolicy":"SingleStack"}}"#, &["patched"]),
     row("get -n a service web -o jsonpath={.spec.clusterIPs}", &["10.43.", "!fd00"]),
@@ -64,7 +65,7 @@ fn addresses(kubectl: &Kubectl, what: &str, path: &str) -> Result<Vec<IpAddr>> {
     said.split_whitespace().map(|ip| ip.parse().with_context(|| said.clone())).collect()
 }
 
-/// Every server asks all of these, and each is answered.
+/// Checks that every server pod gets a response from all these addresses.
 fn all_reach(kubectl: &Kubectl, asked: &[SocketAddr]) -> Result<()> {
     let pods = kubectl.prints("get -n a pods -l app=web -o jsonpath={.items[*].metadata.name}", "", &["web-"])?;
     let asked: Vec<String> = asked.iter().map(ToString::to_string).collect();
@@ -73,9 +74,9 @@ fn all_reach(kubectl: &Kubectl, asked: &[SocketAddr]) -> Result<()> {
         asked.join(" ")
     );
     for pod in pods.split_whitespace() {
-        eventually("all addresses answer", KNOWN, || {
+        eventually("all addresses respond", KNOWN, || {
             let said = kubectl.prints(&format!("exec -n a {pod} -- sh -c '{script}'"), "", &["!failed"])?;
-            ensure!(said.lines().count() == asked.len(), "{pod} heard {said:?}");
+            ensure!(said.lines().count() == asked.len(), "{pod} received {said:?}");
             Ok(())
         })?;
     }
@@ -86,14 +87,14 @@ fn both_families(steps: &mut Steps, kubectl: &Kubectl) {
     steps.step("pods and Services have addresses of both families", || {
         START.iter().try_for_each(|row| row.run(kubectl, "a"))
     });
-    steps.step("every node reaches all pods and Services over both", || {
+    steps.step("every node reaches all pods and Services over both families", || {
         let pods = addresses(kubectl, "-n a pods -l app=web", ".items[*].status.podIPs[*].ip")?;
         let services = addresses(kubectl, "-n a services web six", ".items[*].spec.clusterIPs[*]")?;
         ensure!((pods.len(), services.len()) == (4, 3), "pods at {pods:?}, Services at {services:?}");
         let at = |ips: Vec<IpAddr>, port| ips.into_iter().map(move |ip| SocketAddr::new(ip, port));
         all_reach(kubectl, &at(pods, 8080).chain(at(services, 80)).collect::<Vec<_>>())
     });
-    steps.step("DNS tells both", || {
+    steps.step("DNS returns both families", || {
         for (name, parts) in [("web", ["10.43.", "fd00:43::"]), ("headless", ["10.42.1.", "fd00:42:0:1::"])] {
             kubectl.prints(&format!("exec -n a daemonset/web -- nslookup {name}.a.svc.cluster.local"), "", &parts)?;
         }
@@ -102,20 +103,20 @@ fn both_families(steps: &mut Steps, kubectl: &Kubectl) {
 }
 
 #[test]
-fn a_cluster_founded_with_both_families_serves_both() {
+fn cluster_created_as_dual_stack() {
     let sandbox = Sandbox::dual_stack("dual", 2).unwrap();
     let kubectl = sandbox.newest("node-1");
     let mut steps = Steps::new();
     both_families(&mut steps, &kubectl);
-    steps.step("every node's port answers at both of its addresses", || {
+    steps.step("every node port responds on both addresses", || {
         let nodes = addresses(&kubectl, "nodes", r#".items[*].status.addresses[?(@.type=="InternalIP")].address"#)?;
         ensure!(nodes.len() == 4, "nodes are at {nodes:?}");
         for node in nodes {
-            eventually("it answers", KNOWN, || Ok(TcpStream::connect_timeout(&SocketAddr::new(node, 30112), KNOWN)?))?;
+            eventually("the node port responds", KNOWN, || Ok(TcpStream::connect_timeout(&SocketAddr::new(node, 30112), KNOWN)?))?;
         }
         Ok(())
     });
-    steps.step("Services change their families, and have addresses of further ranges", || {
+    steps.step("Services change IP families and use additional ranges", || {
         CHANGES.iter().try_for_each(|row| row.run(&kubectl, "a"))?;
         all_reach(&kubectl, &["10.99.0.7:80".parse()?])?;
         row("delete -n a service elsewhere", &["deleted"]).run(&kubectl, "a")?;
@@ -125,11 +126,11 @@ fn a_cluster_founded_with_both_families_serves_both() {
 }
 
 #[test]
-fn a_cluster_gets_its_second_family_while_it_runs() {
+fn dual_stack_enabled_on_running_cluster() {
     let sandbox = Sandbox::start("dualed", 2).unwrap();
     let kubectl = sandbox.newest("node-1");
     let mut steps = Steps::new();
-    steps.step("ranges of IPv6 are added", || {
+    steps.step("IPv6 ranges are added", || {
         refuses("create service clusterip x --tcp=80 --clusterip=fd00:43::7", "", &["IPv6 is not configured"])
             .run(&kubectl, "a")?;
         sandbox.on("node-1", "pod-range add fd00:42::/48").run()?.prints(&["added"])?;

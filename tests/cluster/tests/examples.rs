@@ -1,5 +1,5 @@
-//! Every folder of `examples/` that has manifests, followed to the letter of its README. All at once, as people do: each has a
-//! namespace of its own.
+//! Follows the README of every directory in `examples/` that has manifests. The examples run concurrently, each in its
+//! own namespace.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,15 +12,15 @@ use testkit::image::Image;
 /// The image of the example app.
 const HELLO: &str = "example.local/hello:1";
 
-/// What the manifests call `busybox:1.36`.
+/// The full name of the manifests' `busybox:1.36`.
 const BUSYBOX: &str = "docker.io/library/busybox:1.36";
 
-/// The workspace's folder, where the commands are run.
+/// Returns the workspace root, where the commands run.
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// Names of the examples.
+/// Returns the names of the examples.
 fn names() -> Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(root().join("examples"))? {
@@ -34,7 +34,7 @@ fn names() -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// Follows the README of one; the first command that does not do what it says ends it.
+/// Runs one README's commands and stops at the first mismatch.
 fn follow(kubectl: &Kubectl, name: &str) -> Result<()> {
     let readme = fs::read_to_string(root().join("examples").join(name).join("README.md"))?;
     let commands = commands(&readme);
@@ -43,9 +43,9 @@ fn follow(kubectl: &Kubectl, name: &str) -> Result<()> {
 }
 
 #[test]
-fn each_example_does_what_its_readme_says() {
+fn examples_match_their_readmes() {
     let sandbox = Sandbox::start("examples", 2).unwrap();
-    // The other node fetches them from this one, which votes.
+    // The other node pulls the images from this voter.
     let first = ["node-1".to_owned()];
     sandbox.import_on(&first, "hello", Image::program(HELLO, &hello().unwrap()).unwrap()).unwrap();
     sandbox.import_on(&first, "busybox-1.36", Image::busybox(BUSYBOX).unwrap()).unwrap();

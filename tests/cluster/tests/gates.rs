@@ -1,5 +1,5 @@
-//! What `docs/compatibility.md` says of feature gates, asked of a node where it can be: the API keeps the fields that a gate brings, or
-//! has the path; what is said to be missing is.
+//! Checks the feature gates on the API coverage page against a node. A supported gate's fields or paths must work, and
+//! an unsupported gate's must be absent.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use cluster::{Cluster, Kubectl, Steps, becomes};
 
-/// A pod with a field of each gate.
+/// A pod with a field for each gate.
 const POD: &str = r#"{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": {
   "hostnameOverride": "other", "hostUsers": false, "resources": {"limits": {"cpu": "1"}},
   "securityContext": {"supplementalGroupsPolicy": "Strict"},
@@ -33,7 +33,7 @@ const CREATE: &str = "create --dry-run=server -o json -f -";
 const WATCH: &str = "get --raw /api/v1/namespaces/default/configmaps?watch=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan\
                      &allowWatchBookmarks=true&timeoutSeconds=1";
 
-/// Gates that work: a question, its input, and what the answer holds.
+/// The supported gates, each with a command, its input and a part of the expected output.
 const WORK: &[(&str, &str, &str, &str)] = &[
     ("ContainerRestartRules", CREATE, POD, "restartPolicyRules"),
     ("HostnameOverride", CREATE, POD, "hostnameOverride"),
@@ -50,46 +50,46 @@ const WORK: &[(&str, &str, &str, &str)] = &[
     ("WatchList", WATCH, "", "k8s.io/initial-events-end"),
 ];
 
-/// Paths that a gate would bring.
+/// The unsupported gates and the paths they would add.
 const MISSING: &[(&str, &str)] = &[("ComponentFlagz", "/flagz"), ("ComponentStatusz", "/statusz")];
 
-/// The rows of gates: what works, what is missing.
+/// Returns the page's supported and missing gates.
 fn told() -> Result<(String, String)> {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/api-coverage.md"))?;
     let rows = page.lines().filter(|line| line.starts_with("| gates: "));
     let cells: Vec<Vec<&str>> = rows.map(|row| row.split('|').collect()).collect();
     let column = |at: usize| cells.iter().filter_map(|row| row.get(at).copied()).collect::<String>();
-    ensure!(!cells.is_empty(), "the page has no row of gates");
+    ensure!(!cells.is_empty(), "the page has no feature gate row");
     Ok((column(2), column(3)))
 }
 
 fn missing(kubectl: &Kubectl) -> Result<()> {
     for (gate, path) in MISSING {
         let ended = kubectl.run(&format!("get --raw {path}"), "")?;
-        ensure!(ended.code != Some(0), "{gate} is there: say so in docs/compatibility.md");
+        ensure!(ended.code != Some(0), "{gate} is implemented: update the API coverage page");
     }
     Ok(())
 }
 
 #[test]
-fn feature_gates_are_as_the_manual_says() {
+fn feature_gates_match_documentation() {
     let (works, lacks) = told().unwrap();
     let cluster = Cluster::start(1).unwrap();
     let kubectl = cluster.newest(0);
     let mut steps = Steps::new();
-    // Pods are refused before it.
+    // Pods are rejected until the default ServiceAccount exists.
     becomes("get serviceaccounts", &["default"]).run(&kubectl, "").unwrap();
     for (gate, question, input, part) in WORK {
         steps.step(gate, || {
-            ensure!(works.contains(&format!("`{gate}`")), "docs/compatibility.md does not say that it works");
+            ensure!(works.contains(&format!("`{gate}`")), "the API coverage page does not list the gate as working");
             kubectl.prints(question, input, &[part]).map(drop)
         });
     }
     steps.step("StrictIPCIDRValidation", || kubectl.refuses(CREATE, OLD_ADDRESS, &["externalIPs"]).map(drop));
-    steps.step("what is missing", || {
+    steps.step("unsupported gates", || {
         let untold = MISSING.iter().find(|(gate, _)| !lacks.contains(&format!("`{gate}`")));
-        ensure!(untold.is_none(), "docs/compatibility.md does not say that {untold:?} is missing");
-        missing(&kubectl).context("asked for")
+        ensure!(untold.is_none(), "the API coverage page does not list {untold:?} as missing");
+        missing(&kubectl).context("probing the unsupported gates")
     });
     steps.end();
 }

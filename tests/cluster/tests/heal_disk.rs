@@ -9,36 +9,36 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use cluster::{Cluster, Load, SmallDisk, Steps, Workload, eventually};
 
-/// Room of the small data directory: holds a young cluster's log, and what is set aside.
+/// The size of the small data directory. It fits a new cluster's log and the reserved space.
 const SMALL: u64 = 64 << 20;
 
-/// How long writes may stop on a machine that does much else.
+/// How long writes may stall on a busy machine.
 const GAP_LIMIT: Duration = Duration::from_secs(20);
 
-/// Writes that are to be acknowledged while something is broken.
+/// The number of writes that must be acknowledged during a fault.
 const WRITES: usize = 60;
 
 /// The node with the small disk.
 const FULL: usize = 1;
 
 #[test]
-fn full_disks_and_damaged_logs_stop_only_the_node_they_are_on() {
+fn disk_faults_affect_only_their_node() {
     let root = tempfile::tempdir().unwrap();
     let disk = SmallDisk::mount(&root.path().join("n2"), SMALL).expect("this test needs root to mount a tmpfs");
     let mut cluster = Cluster::start_in(root, 3).unwrap();
     let workload = cluster.work(Load::default()).unwrap();
     let mut steps = Steps::new();
-    steps.step("a follower's disk is full: writes go on, and it catches up", || {
+    steps.step("a follower's disk is full: writes continue, and it catches up", || {
         ensure_follower(&mut cluster, FULL)?;
         fill(&cluster.nodes[FULL].dir, || goes_on(&workload))?;
         cluster.settle()
     });
-    steps.step("it serves what was written meanwhile", || serves(&workload, FULL));
-    steps.step("the leader's disk is full: another leads, and writes go on", || {
+    steps.step("the follower serves the writes that it missed", || serves(&workload, FULL));
+    steps.step("the leader's disk is full: another node takes over, and writes continue", || {
         ensure_leader(&mut cluster, FULL)?;
         fill(&cluster.nodes[FULL].dir, || {
-            eventually("another leads", GAP_LIMIT, || {
-                ensure!(cluster.leader()? != FULL, "it leads yet");
+            eventually("another node is the leader", GAP_LIMIT, || {
+                ensure!(cluster.leader()? != FULL, "the node is still the leader");
                 Ok(())
             })?;
             goes_on(&workload)
@@ -51,7 +51,7 @@ fn full_disks_and_damaged_logs_stop_only_the_node_they_are_on() {
         Ok(())
     });
     steps.step("a log with a flipped bit is discarded and copied from the other voters", || {
-        ensure!(damaged(&mut cluster, &workload, flip)?, "the damage was not noticed");
+        ensure!(damaged(&mut cluster, &workload, flip)?, "the damage was not detected");
         Ok(())
     });
     steps.step("no write is lost or applied twice, reads are linearizable, watches complete", || {
@@ -63,35 +63,35 @@ fn full_disks_and_damaged_logs_stop_only_the_node_they_are_on() {
     steps.end();
 }
 
-/// Hands leadership on by a restart, where this node has it.
+/// Restarts the node if it is the leader, so that another takes over.
 fn ensure_follower(cluster: &mut Cluster, node: usize) -> Result<()> {
-    eventually("another leads", GAP_LIMIT * 3, || {
+    eventually("another node is the leader", GAP_LIMIT * 3, || {
         if cluster.leader()? != node {
             return Ok(());
         }
         cluster.nodes[node].stop()?;
         cluster.restart(node)?;
         cluster.settle()?;
-        ensure!(cluster.leader()? != node, "it leads again");
+        ensure!(cluster.leader()? != node, "the node is the leader again");
         Ok(())
     })
 }
 
-/// Restarts whichever other node leads until this one does.
+/// Restarts other leaders until this node is the leader.
 fn ensure_leader(cluster: &mut Cluster, node: usize) -> Result<()> {
-    eventually("it leads", GAP_LIMIT * 3, || {
+    eventually("the node is the leader", GAP_LIMIT * 3, || {
         let leader = cluster.leader()?;
         if leader != node {
             cluster.nodes[leader].stop()?;
             cluster.restart(leader)?;
             cluster.settle()?;
         }
-        ensure!(cluster.leader()? == node, "another leads");
+        ensure!(cluster.leader()? == node, "another node is the leader");
         Ok(())
     })
 }
 
-/// A linearizable read through this node, which must have caught up for that.
+/// Performs a linearizable read through the node, which requires it to have caught up.
 fn serves(workload: &Workload, node: usize) -> Result<()> {
     let began = Instant::now();
     eventually("a read through the node", GAP_LIMIT, || {
@@ -104,11 +104,11 @@ fn serves(workload: &Workload, node: usize) -> Result<()> {
     Ok(())
 }
 
-/// Takes all room below this folder while something is done.
+/// Fills the file system of a directory while `meanwhile` runs.
 fn fill(folder: &Path, meanwhile: impl FnOnce() -> Result<()>) -> Result<()> {
     let path = folder.join("balloon");
     let mut balloon = fs::File::create(&path)?;
-    // It ends with the error that there is no room left.
+    // The loop ends when the disk is full.
     while balloon.write_all(&[1; 4096]).is_ok() {}
     let done = meanwhile();
     fs::remove_file(path)?;
@@ -127,25 +127,25 @@ fn damaged(cluster: &mut Cluster, workload: &Workload, harm: fn(&Path) -> Result
     Ok(cluster.nodes[node].dir.join("raft.damaged").exists())
 }
 
-/// The newest file of the log.
+/// Returns the newest Raft log segment.
 fn newest(dir: &Path) -> Result<PathBuf> {
     let files = fs::read_dir(dir.join("raft"))?.collect::<Result<Vec<_>, _>>()?;
     let logs = files.iter().map(fs::DirEntry::path).filter(|path| path.extension().is_some_and(|end| end == "seg"));
     logs.max().context("no log")
 }
 
-/// Flips one bit in the middle of what was written.
+/// Flips one bit in the middle of the written data.
 fn flip(path: &Path) -> Result<()> {
     let bytes = fs::read(path)?;
-    let end = bytes.iter().rposition(|byte| *byte != 0).context("it is empty")?;
+    let end = bytes.iter().rposition(|byte| *byte != 0).context("the file is empty")?;
     let at = end / 2;
     OpenOptions::new().write(true).open(path)?.write_at(&[bytes[at] ^ 1], u64::try_from(at)?)?;
     Ok(())
 }
 
-/// Waits for many writes.
+/// Waits for many acknowledged writes.
 fn goes_on(workload: &Workload) -> Result<()> {
     let since = Instant::now();
-    eventually("many writes", GAP_LIMIT, || workload.written_since(since).checked_sub(WRITES).context("too few"))
+    eventually("many writes", GAP_LIMIT, || workload.written_since(since).checked_sub(WRITES).context("too few writes"))
         .map(drop)
 }

@@ -1,45 +1,45 @@
-//! Nodes of a small cluster die and stand still under load; nothing that was acknowledged is lost.
+//! Kills and pauses the nodes of a small cluster under load, and checks that no acknowledged write is lost.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use cluster::{Cluster, Load, Steps, Workload, eventually, percentile};
 
-/// How often the leader is killed. `cargo xtask soak` does it many times more.
+/// How many times the leader is killed. `cargo xtask soak` does it many more times.
 const KILLS: usize = 5;
 
-/// How long writes may stop on a machine that does much else; 1 s (p99) is the aim on a quiet one.
+/// How long writes may stall on a busy machine. The target on an idle one is 1 s (p99).
 const GAP_LIMIT: Duration = Duration::from_secs(15);
 
-/// Writes that are to be acknowledged while something is broken.
+/// The number of writes that must be acknowledged during a fault.
 const WRITES: usize = 30;
 
 #[test]
-fn leaders_and_followers_die_and_stand_still_and_nothing_is_lost() {
+fn no_write_is_lost_when_nodes_die_or_pause() {
     let mut cluster = Cluster::start(3).unwrap();
     let workload = cluster.work(Load::default()).unwrap();
     let mut steps = Steps::new();
-    steps.step("the leader is killed again and again: writes go on", || leaders_killed(&mut cluster, &workload));
-    steps.step("the leader stands still: another leads until and after it goes on", || {
+    steps.step("the leader is killed repeatedly: writes continue", || leaders_killed(&mut cluster, &workload));
+    steps.step("the leader is paused: another node takes over and stays the leader", || {
         let leader = cluster.leader()?;
         still(&cluster, &workload, leader)?;
-        eventually("another leads", GAP_LIMIT, || {
+        eventually("another node is the leader", GAP_LIMIT, || {
             let status = cluster.nodes[leader].status()?;
             ensure!(status["leader"].is_string() && status["leader"] != *cluster.nodes[leader].name, "{status}");
             Ok(())
         })
     });
-    steps.step("a follower stands still: nobody notices", || {
+    steps.step("a follower is paused: clients are unaffected", || {
         let follower = (cluster.leader()? + 1) % cluster.nodes.len();
         let gap = still(&cluster, &workload, follower)?;
         println!("    next write after {gap:.2?}");
         Ok(())
     });
-    steps.step("all are killed at once: all that was acknowledged is there", || {
+    steps.step("all nodes are killed at once: every acknowledged write survives", || {
         for node in &mut cluster.nodes {
             node.kill9()?;
         }
-        // All at once: none is ready alone.
+        // Start all nodes together, because none becomes ready alone.
         for node in &mut cluster.nodes {
             node.launch(cluster::Launch::Up, "")?;
         }
@@ -60,7 +60,7 @@ fn leaders_killed(cluster: &mut Cluster, workload: &Workload) -> Result<()> {
         let since = Instant::now();
         cluster.nodes[leader].kill9()?;
         gaps.push(goes_on(workload, since)?);
-        ensure!(cluster.leader()? != leader, "the dead node leads");
+        ensure!(cluster.leader()? != leader, "the killed node is still the leader");
         cluster.restart(leader)?;
         cluster.settle()?;
     }
@@ -68,7 +68,7 @@ fn leaders_killed(cluster: &mut Cluster, workload: &Workload) -> Result<()> {
     Ok(())
 }
 
-/// A node stands still while writes go on; returns how long after that the first was acknowledged.
+/// Pauses a node while writes continue. Returns the time until the first one was acknowledged.
 fn still(cluster: &Cluster, workload: &Workload, node: usize) -> Result<Duration> {
     let since = Instant::now();
     cluster.nodes[node].pause()?;
@@ -78,9 +78,9 @@ fn still(cluster: &Cluster, workload: &Workload, node: usize) -> Result<Duration
     gap
 }
 
-/// Waits for many writes; returns how long the first took.
+/// Waits for many acknowledged writes, and returns how long the first took.
 fn goes_on(workload: &Workload, since: Instant) -> Result<Duration> {
     let gap = workload.next_write(since, GAP_LIMIT)?;
-    eventually("many writes", GAP_LIMIT, || workload.written_since(since).checked_sub(WRITES).context("too few"))
+    eventually("many writes", GAP_LIMIT, || workload.written_since(since).checked_sub(WRITES).context("too few writes"))
         .map(|_| gap)
 }

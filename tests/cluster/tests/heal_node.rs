@@ -1,5 +1,5 @@
-//! A machine loses power: its endpoints leave every node, its pods run elsewhere, and its return disturbs nobody.
-//! Before that, clocks are off, and nobody minds.
+//! Powers off a machine and checks that its endpoints are removed on every node, its pods are rescheduled, and its
+//! return disrupts nothing. Before that, checks that clock skew has no effect.
 
 #[path = "heal_node/clock.rs"]
 mod clock;
@@ -12,20 +12,20 @@ use serde_json::Value;
 
 const WEB: &str = include_str!("heal_node/web.yaml");
 
-/// The machine that dies. The newest: the others know it for the shortest time.
+/// The machine that is powered off. It joined last, so the others have known it for the shortest time.
 const DEAD: &str = "node-3";
 
-/// How long calls may still fail after a machine died, in seconds: 5 are the aim, the rest is for a busy machine.
+/// How many seconds calls may fail after a machine dies. The target is 5; the rest is slack for a busy machine.
 const WITHDRAWN_SECONDS: f64 = 15.0;
 
-/// How long its pods may take to run elsewhere: 15 s are the aim.
+/// How long its pods may take to run elsewhere. The target is 15 s.
 const REPLACED: Duration = Duration::from_secs(60);
 
-/// How long the machine may take to be a node again.
+/// How long the machine may take to become Ready again.
 const BACK: Duration = Duration::from_secs(90);
 
 #[test]
-fn a_machine_without_power_leaves_services_and_its_pods_run_elsewhere() {
+fn power_loss_removes_endpoints_and_reschedules_pods() {
     let sandbox = Sandbox::start("heal-node", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
     let others: Vec<String> = sandbox.names().into_iter().filter(|name| name != DEAD).collect();
@@ -41,7 +41,7 @@ fn a_machine_without_power_leaves_services_and_its_pods_run_elsewhere() {
     });
     let workload = sandbox.work(Load::default()).unwrap();
     let before = pods(&kubectl).unwrap_or_default();
-    steps.step("clocks ten minutes off: told by the check, minded by nobody", || {
+    steps.step("ten minutes of clock skew is reported and has no other effect", || {
         clock::off(&sandbox, &kubectl, &workload)
     });
     let mut died = 0.0;
@@ -50,20 +50,20 @@ fn a_machine_without_power_leaves_services_and_its_pods_run_elsewhere() {
         sandbox.dev(&format!("kill {DEAD}"))?;
         withdrawn(&kubectl, callers.as_ref().context("callers run")?, &others, died)
     });
-    steps.step("its servers run elsewhere", || {
-        eventually("three servers on living nodes", REPLACED, || {
+    steps.step("its servers are rescheduled", || {
+        eventually("three servers on live nodes", REPLACED, || {
             let ready = pods(&kubectl)?.into_iter().filter(|pod| pod.is_server() && pod.ready && pod.node != DEAD);
             let count = ready.count();
-            ensure!(count >= 3, "{count} run");
+            ensure!(count >= 3, "{count} are running");
             Ok(())
         })?;
         println!("    {:.1} s after the machine died", uptime()? - died);
         Ok(())
     });
-    steps.step("it returns: what ran elsewhere runs on as it is, and all is well", || {
+    steps.step("the machine returns: rescheduled pods keep running, and the cluster is healthy", || {
         sandbox.dev(&format!("start {DEAD}"))?;
-        eventually("it is a node again", BACK, || kubectl.prints("get nodes", "", &[DEAD, "!NotReady"]).map(drop))?;
-        eventually("nothing of its former pods is left", BACK, || {
+        eventually("the node is Ready again", BACK, || kubectl.prints("get nodes", "", &[DEAD, "!NotReady"]).map(drop))?;
+        eventually("its old pods are removed", BACK, || {
             let servers = pods(&kubectl)?.into_iter().filter(Pod::is_server).count();
             ensure!(servers == 3, "{servers} servers");
             Ok(())
@@ -77,7 +77,7 @@ fn a_machine_without_power_leaves_services_and_its_pods_run_elsewhere() {
     steps.end();
 }
 
-/// The last failed call tells when the endpoints left.
+/// Checks when the endpoints were removed, as shown by the last failed call.
 fn withdrawn(kubectl: &Kubectl, callers: &Callers, nodes: &[String], died: f64) -> Result<()> {
     for (node, last) in callers.recovered(kubectl, nodes, died, REPLACED)? {
         println!("    {node}: the last failed call began {last:.2} s after the machine died");
@@ -86,7 +86,7 @@ fn withdrawn(kubectl: &Kubectl, callers: &Callers, nodes: &[String], died: f64) 
     Ok(())
 }
 
-/// What this test looks at of a pod.
+/// The pod fields that this test uses.
 #[derive(Clone, Debug)]
 struct Pod {
     name: String,
@@ -115,10 +115,10 @@ fn pods(kubectl: &Kubectl) -> Result<Vec<Pod>> {
     Ok(list["items"].as_array().context("pods are listed")?.iter().map(pod).collect())
 }
 
-/// Pods of the other machines are the same as before and were never restarted.
+/// Checks that the pods on the other machines still exist and were not restarted.
 fn undisturbed(before: &[Pod], after: &[Pod]) -> Result<()> {
     for pod in before.iter().filter(|pod| pod.node != DEAD) {
-        let now = after.iter().find(|now| now.uid == pod.uid).with_context(|| format!("{} is gone", pod.name))?;
+        let now = after.iter().find(|now| now.uid == pod.uid).with_context(|| format!("{} was deleted", pod.name))?;
         ensure!(now.restarts == pod.restarts, "{} was restarted {} times", now.name, now.restarts);
     }
     let restarted: Vec<_> = after.iter().filter(|pod| pod.restarts > 0).collect();

@@ -1,4 +1,4 @@
-//! Where images come from: registries that want to know who asks, and other nodes.
+//! Tests image pulls from registries that require authentication, and from other nodes.
 //! Spec: <https://kubernetes.io/docs/tasks/configure-pod-container/pull-image-private-registry/>.
 
 use std::fs;
@@ -8,13 +8,13 @@ use cluster::{Kubectl, Registry, Row, Sandbox, Steps, becomes, row, with};
 use serde_json::json;
 use testkit::image::Image;
 
-/// As the registry's node sees it.
+/// The private image, as addressed from the registry's node.
 const PRIVATE: &str = "127.0.0.1:5000/team/app:1";
 
-/// The same of the registry that wants a token.
+/// The same image in the token-auth registry.
 const BY_TOKEN: &str = "127.0.0.1:5002/team/app:1";
 
-/// A pod that waits for ever, as JSON.
+/// Returns the JSON of a pod that sleeps indefinitely.
 fn pod(name: &str, policy: &str, secrets: &[&str]) -> String {
     pod_of(PRIVATE, name, policy, secrets)
 }
@@ -22,7 +22,7 @@ fn pod(name: &str, policy: &str, secrets: &[&str]) -> String {
 fn pod_of(image: &str, name: &str, policy: &str, secrets: &[&str]) -> String {
     let secrets: Vec<_> = secrets.iter().map(|name| json!({ "name": name })).collect();
     let container = json!({ "name": "c", "image": image, "imagePullPolicy": policy, "command": ["sleep", "1000000"] });
-    // Where the registry is.
+    // Run on the registry's node.
     let spec = json!({ "nodeName": "node-1", "terminationGracePeriodSeconds": 0, "imagePullSecrets": secrets, "containers": [container] });
     json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name }, "spec": spec }).to_string()
 }
@@ -31,13 +31,13 @@ fn run(kubectl: &Kubectl, rows: &[Row]) -> Result<()> {
     rows.iter().try_for_each(|row| row.run(kubectl, "a"))
 }
 
-/// Makes a pod and looks at what becomes of it.
+/// Creates a pod and runs these checks.
 fn becomes_of(kubectl: &Kubectl, namespace: &str, pod: &str, rows: &[Row]) -> Result<()> {
     kubectl.prints(&format!("create -n {namespace} -f -"), pod, &["created"])?;
     rows.iter().try_for_each(|row| row.run(kubectl, namespace))
 }
 
-/// Secrets that open the registry, open it not, and belong to another registry.
+/// Creates pull secrets with the right password, with a wrong one, and for another registry.
 fn secrets(kubectl: &Kubectl, registry: &Registry) -> Result<()> {
     let [server, user, password] = registry.credentials();
     for (name, server, password) in
@@ -57,7 +57,7 @@ fn secrets(kubectl: &Kubectl, registry: &Registry) -> Result<()> {
     kubectl.prints(&format!("{create} '--from-literal=.dockercfg={legacy}'"), "", &["created"]).map(drop)
 }
 
-/// Before the image is there.
+/// Checks failed pulls before the image is on the node.
 fn refused(kubectl: &Kubectl) -> Result<()> {
     for (name, secret, words) in [
         ("nobody", None, "no basic auth credentials"),
@@ -95,7 +95,7 @@ const MISSING_TOLD: &[Row] = &[
 
 const GONE: &[Row] = &[row("delete -n NS pod asks", &["deleted"])];
 
-/// With the image here: it is lent to who could pull it.
+/// Checks that a cached private image is usable only by pods that could pull it.
 fn lent(kubectl: &Kubectl) -> Result<()> {
     run(kubectl, GONE)?;
     let denied = &[
@@ -112,7 +112,7 @@ fn lent(kubectl: &Kubectl) -> Result<()> {
     run(kubectl, GONE)
 }
 
-/// Pods of an account have its secrets.
+/// Pods inherit their ServiceAccount's pull secrets.
 const ACCOUNT: &[Row] = &[
     row("patch -n NS serviceaccount default -p '{\"imagePullSecrets\":[{\"name\":\"right\"}]}'", &["patched"]),
     with("create -n NS -f -", ASKS, &["created"]),
@@ -124,7 +124,7 @@ const ASKS: &str = r#"{"apiVersion":"v1","kind":"Pod","metadata":{"name":"asks"}
   "terminationGracePeriodSeconds":0,
   "containers":[{"name":"c","image":"127.0.0.1:5000/team/app:1","imagePullPolicy":"Always","command":["sleep","1000000"]}]}}"#;
 
-/// Imported on the first node only.
+/// An image that is imported only on the first node.
 const IMPORTED: &str = "example.test/imported:1";
 
 /// One pod on each node.
@@ -135,12 +135,12 @@ const SPREAD: &str = r#"{"apiVersion":"apps/v1","kind":"Deployment","metadata":{
       "labelSelector":{"matchLabels":{"app":"spread"}}}],
     "containers":[{"name":"c","image":"example.test/imported:1","command":["sleep","1000000"]}]}}}}"#;
 
-/// What is nobody else's business, wanted on another node.
+/// A pod on another node that needs the private image.
 const ELSEWHERE: &str = r#"{"apiVersion":"v1","kind":"Pod","metadata":{"name":"elsewhere"},"spec":{"nodeName":"node-2",
   "terminationGracePeriodSeconds":0,"imagePullSecrets":[{"name":"right"}],
   "containers":[{"name":"c","image":"127.0.0.1:5000/team/app:1"}]}}"#;
 
-/// Before any other node has fetched it.
+/// A pod with `imagePullPolicy: Never`, created before any other node has the image.
 const NEVER: &str = r#"{"apiVersion":"v1","kind":"Pod","metadata":{"name":"never"},"spec":{"nodeName":"node-2",
   "terminationGracePeriodSeconds":0,
   "containers":[{"name":"c","image":"example.test/imported:1","imagePullPolicy":"Never"}]}}"#;
@@ -151,12 +151,12 @@ const SHARED: &[Row] = &[
     with("create -n NS -f -", SPREAD, &["created"]),
     row("rollout status -n NS deployment/spread --timeout=120s", &["successfully rolled out"]),
     row("get -n NS pods -l app=spread -o wide", &["node-1", "node-2", "node-3"]),
-    // Node-1 has it, by credentials: it gives it to nobody, and there is no registry on this node.
+    // Node-1 pulled the image with credentials, so it does not share it, and this node has no registry.
     with("create -n NS -f -", ELSEWHERE, &["created"]),
     becomes("describe -n NS pod elsewhere", &["Failed to pull image", "Connection refused"]),
 ];
 
-/// A registry that leaves it to a token server to ask who it is.
+/// Tests a registry that delegates authentication to a token server.
 fn by_token(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     run(kubectl, GONE)?;
     let registry = Registry::start_with_tokens(sandbox.root(), &sandbox.namespace("node-1"))?;
@@ -176,52 +176,52 @@ fn by_token(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     run(kubectl, GONE)
 }
 
-/// No password is in a log or in what anybody may read of a pod.
+/// Checks that no password appears in the log or in Events.
 fn untold(sandbox: &Sandbox, kubectl: &Kubectl, registry: &Registry) -> Result<()> {
     let [_, _, password] = registry.credentials();
     let log = fs::read_to_string(sandbox.home("node-1").join("mesh.log"))?;
     let events = kubectl.prints("get events -A -o yaml", "", &[])?;
     for secret in [password, "a-guess"] {
-        ensure!(!log.contains(secret) && !events.contains(secret), "{secret:?} was told");
+        ensure!(!log.contains(secret) && !events.contains(secret), "{secret:?} was leaked");
     }
     Ok(())
 }
 
 #[test]
-fn images_come_to_who_may_have_them_and_to_nobody_else() {
+fn private_images_need_credentials() {
     let sandbox = Sandbox::start("images", 3).unwrap();
     let registry = Registry::start(sandbox.root(), &sandbox.namespace("node-1")).unwrap();
     registry.put("team/app", "1", Image::busybox(PRIVATE).unwrap().file("etc/whose", b"ours", 0o644).unwrap()).unwrap();
     let kubectl = sandbox.newest("node-1");
     let mut steps = Steps::new();
-    steps.step("secrets of all kinds", || {
+    steps.step("pull secrets of all kinds are created", || {
         run(&kubectl, &[row("create namespace a", &[]), row("create namespace b", &[])])?;
         secrets(&kubectl, &registry)
     });
-    steps.step("without the right credentials there is no image", || refused(&kubectl));
-    steps.step("the second that fits opens it; a Secret that is missing is told of", || {
+    steps.step("pulls fail without the right credentials", || refused(&kubectl));
+    steps.step("a second matching secret works, and a missing Secret is reported", || {
         becomes_of(&kubectl, "a", &pod("asks", "IfNotPresent", &["none", "wrong", "right"]), MISSING_TOLD)
     });
-    steps.step("an image that is here is lent to who could pull it", || lent(&kubectl));
-    steps.step("the older form of a secret opens it too", || {
+    steps.step("a cached image is usable only by pods that could pull it", || lent(&kubectl));
+    steps.step("the legacy secret format also works", || {
         becomes_of(&kubectl, "a", &pod("asks", "Always", &["legacy"]), READY)
     });
-    steps.step("an account's secrets are its pods'", || ACCOUNT.iter().try_for_each(|row| row.run(&kubectl, "b")));
-    steps.step("a registry that wants tokens gets them from where it sends to", || by_token(&sandbox, &kubectl));
+    steps.step("pods inherit their ServiceAccount's pull secrets", || ACCOUNT.iter().try_for_each(|row| row.run(&kubectl, "b")));
+    steps.step("a token-auth registry works through its token server", || by_token(&sandbox, &kubectl));
     let imported = Image::busybox(IMPORTED).unwrap();
     sandbox.import_on(&["node-1".into()], "imported", imported).unwrap();
-    steps.step("what was imported on one node runs on all, what is private stays", || run(&kubectl, SHARED));
-    steps.step("no password is told", || untold(&sandbox, &kubectl, &registry));
+    steps.step("an image imported on one node runs on all, but private images are not shared", || run(&kubectl, SHARED));
+    steps.step("no password is leaked", || untold(&sandbox, &kubectl, &registry));
     steps.end();
 }
 
 #[test]
-fn a_pod_that_waits_for_an_image_starts_when_it_is_imported() {
+fn waiting_pod_starts_after_image_import() {
     let sandbox = Sandbox::start("imported", 1).unwrap();
     let (kubectl, image) = (sandbox.newest("node-1"), "mesh.test/late:1");
     let waits = [becomes("get -n NS pod late", &["ErrImageNeverPull"])];
     becomes_of(&kubectl, "default", &pod_of(image, "late", "Never", &[]), &waits).unwrap();
     sandbox.import("late", Image::busybox(image).unwrap()).unwrap();
-    // Before the kubelet's next look at all pods.
+    // The timeout is shorter than the kubelet's next resync.
     kubectl.prints("wait --for=condition=Ready pod/late --timeout=30s", "", &["condition met"]).unwrap();
 }

@@ -1,4 +1,5 @@
-//! Requests from outside: an Ingress leads them from every node to pods, by TLS where it says so, also past a node that dies.
+//! Tests that an Ingress routes external requests from every node to pods, with TLS where configured, and while a node
+//! dies.
 //! Spec: <https://kubernetes.io/docs/concepts/services-networking/ingress/>.
 
 use std::io::{Read, Write};
@@ -16,13 +17,13 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 const WEB: &str = include_str!("ingress/web.yaml");
 const GATEWAYS: &str = include_str!("ingress/gateways.yaml");
 
-/// How long one request may take.
+/// The timeout for one request.
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// How long until a change has reached every node, on a busy machine.
+/// How long a change may take to reach every node on a busy machine.
 const TOLD: Duration = Duration::from_secs(20);
 
-/// How long a client asks on after a node was killed: its death is known after 2 s.
+/// How long the client keeps sending requests after a node is killed. The failure is detected after 2 s.
 const ASKED_ON: Duration = Duration::from_secs(8);
 
 const START: &[Row] = &[
@@ -41,7 +42,7 @@ fn connect(address: &str, port: u16) -> Result<TcpStream> {
     Ok(stream)
 }
 
-/// One request; the whole answer.
+/// Sends one request and returns the whole response.
 fn ask(mut stream: impl Read + Write, host: &str, path: &str) -> Result<String> {
     write!(stream, "GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n")?;
     let mut answer = String::new();
@@ -52,16 +53,16 @@ fn ask(mut stream: impl Read + Write, host: &str, path: &str) -> Result<String> 
     Ok(answer)
 }
 
-/// Every node says this of `host` and `path`.
+/// Checks that every node's response for `host` and `path` contains `expect`.
 fn all_say(sandbox: &Sandbox, host: &str, path: &str, expect: &str) -> Result<()> {
     sandbox.names().iter().try_for_each(|node| says(sandbox, node, host, path, expect))
 }
 
 fn says(sandbox: &Sandbox, node: &str, host: &str, path: &str, expect: &str) -> Result<()> {
     let address = sandbox.address(node)?;
-    eventually("a node answers", TOLD, || {
+    eventually("the expected response", TOLD, || {
         let answer = ask(connect(&address, 80)?, host, path)?;
-        ensure!(answer.contains(expect), "{node} says of {host}{path}: {answer}");
+        ensure!(answer.contains(expect), "{node} responded to {host}{path} with: {answer}");
         Ok(())
     })
 }
@@ -86,7 +87,7 @@ fn owned(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     kubectl.prints("delete -n b ingress late", "", &["deleted"]).map(drop)
 }
 
-/// By TLS, where the certificate of the Secret is the only one believed.
+/// Tests TLS with a client that trusts only the Secret's certificate.
 fn secure(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let made = rcgen::generate_simple_self_signed(["*.secure.test".to_owned()])?;
     let folder = sandbox.root();
@@ -105,7 +106,7 @@ fn secure(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let config = Arc::new(config.with_root_certificates(roots).with_no_client_auth());
     let address = sandbox.address("node-3")?;
-    eventually("the certificate is shown", TOLD, || {
+    eventually("the certificate is served", TOLD, || {
         let tls = ClientConnection::new(config.clone(), ServerName::try_from("a.secure.test")?)?;
         let answer = ask(StreamOwned::new(tls, connect(&address, 443)?), "a.secure.test", "/")?;
         ensure!(answer.contains(" 200 ") && answer.contains("web-"), "{answer}");
@@ -114,7 +115,7 @@ fn secure(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     all_say(sandbox, "a.secure.test", "/x?y", "location: https://a.secure.test/x?y")
 }
 
-/// A kind of the Gateway API, as far as it matters here.
+/// Returns a minimal CRD for a Gateway API kind.
 fn definition(kind: &str, plural: &str, scope: &str) -> String {
     format!(
         "apiVersion: apiextensions.k8s.io/v1
@@ -135,7 +136,7 @@ spec:
     )
 }
 
-/// Each of two Gateways answers by its own routes at its own address, which goes with it.
+/// Checks that two Gateways each serve their own routes at their own address, which is released on deletion.
 fn dedicated(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let node = sandbox.address("node-1")?;
     let subnet = node.rsplit_once('.').context("an address")?.0;
@@ -149,9 +150,9 @@ fn dedicated(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     ] {
         kubectl.prints("apply -f -", &definition(kind, plural, scope), &["created"])?;
     }
-    eventually("the kinds are there", TOLD, || kubectl.prints("apply -n a -f -", GATEWAYS, &["httproute"]))?;
+    eventually("the CRDs are served", TOLD, || kubectl.prints("apply -n a -f -", GATEWAYS, &["httproute"]))?;
     for (name, expect) in [("serves", "web-"), ("empty", " 404 ")] {
-        eventually("a Gateway answers", TOLD, || {
+        eventually("the Gateway responds", TOLD, || {
             let get = format!("get -n a gateway {name} -o jsonpath={{.status.addresses[0].value}}");
             let address = kubectl.prints(&get, "", &[&format!("{subnet}.24")])?;
             let answer = ask(connect(address.trim(), 80)?, "gateway.test", "/")?;
@@ -161,29 +162,29 @@ fn dedicated(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     }
     all_say(sandbox, "gateway.test", "/", " 404 ")?;
     kubectl.prints("delete -n a gateway --all", "", &["deleted"])?;
-    eventually("their Services go", TOLD, || {
-        ensure!(!kubectl.prints("get -n a services", "", &["web"])?.contains("gateway-"), "one is left");
+    eventually("the Gateways' Services are deleted", TOLD, || {
+        ensure!(!kubectl.prints("get -n a services", "", &["web"])?.contains("gateway-"), "a Service remains");
         Ok(())
     })
 }
 
-/// A Service of type LoadBalancer has exactly its port of the nodes, for as long as it is there.
+/// Checks that a LoadBalancer Service takes over exactly its own port on the nodes while it exists.
 fn yielded(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
-    // The connection was there before; what it says goes on to the proxy.
+    // This connection predates the Service, so it stays with the proxy.
     let mut open = connect(&sandbox.address("node-2")?, 80)?;
     let expose = "expose -n a deployment web --name=balancer --type=LoadBalancer --port=80 --target-port=8080";
     kubectl.prints(expose, "", &["exposed"])?;
     all_say(sandbox, "no-ingress.test", "/", "web-")?;
     becomes("get -n a events", &["PortTaken", "leads to Service a/balancer"]).run(kubectl, "a")?;
     let address = sandbox.address("node-1")?;
-    ensure!(connect(&address, 443).is_ok(), "port 443 is the proxy's still");
-    ensure!(ask(&mut open, "plain.test", "/other")?.contains(" 404 "), "a connection went elsewhere");
+    ensure!(connect(&address, 443).is_ok(), "port 443 should still belong to the proxy");
+    ensure!(ask(&mut open, "plain.test", "/other")?.contains(" 404 "), "an existing connection was redirected");
     kubectl.prints("delete -n a service balancer", "", &["deleted"])?;
     all_say(sandbox, "no-ingress.test", "/", " 404 ")?;
     all_say(sandbox, "plain.test", "/", "web-")
 }
 
-/// The authority's answers for names, and the authority: programs of this machine, as nodes see it.
+/// A test ACME server and its DNS server, running on the host and reachable from the nodes.
 struct Authority {
     programs: Vec<Child>,
     directory: String,
@@ -191,9 +192,9 @@ struct Authority {
 }
 
 impl Authority {
-    /// It finds every host at `node`, at port 80, and looks once.
+    /// Starts the servers. Every hostname resolves to `node`, and challenges are validated once on port 80.
     fn start(sandbox: &Sandbox, node: &str) -> Result<Self> {
-        // This machine's own address towards the nodes; nothing is sent.
+        // Find the host's address towards the nodes. No packet is sent.
         let towards = UdpSocket::bind("0.0.0.0:0")?;
         towards.connect((node, 9))?;
         let (here, folder) = (towards.local_addr()?.ip().to_string(), sandbox.root());
@@ -222,7 +223,7 @@ impl Authority {
         let programs = vec![of_names, run("pebble", &config)?];
         let authority =
             Self { programs, directory: format!("https://{here}:{port}/dir"), certificate: made.cert.pem() };
-        eventually("the authority listens", LIMIT, || connect(&here, port))?;
+        eventually("the ACME server listens", LIMIT, || connect(&here, port))?;
         Ok(authority)
     }
 }
@@ -236,7 +237,7 @@ impl Drop for Authority {
     }
 }
 
-/// An authority gives a certificate for an Ingress that asks, and why it gives none is told.
+/// Checks that an annotated Ingress gets an ACME certificate, and that a failure is reported.
 fn certified(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let authority = Authority::start(sandbox, &sandbox.address("node-2")?)?;
     let data = serde_json::json!({ "accept-terms": "true", "directory": authority.directory, "ca.crt": authority.certificate });
@@ -255,7 +256,7 @@ fn certified(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     says(sandbox, "node-1", "plain.test", "/", "location: https://plain.test/")
 }
 
-/// A client that asks all the time, each time by a new connection, while a node with a third of the pods dies.
+/// Sends requests continuously, each on a new connection, while a node with a third of the pods dies.
 fn dead_node(sandbox: &Sandbox) -> Result<()> {
     let (address, over) = (sandbox.address("node-1")?, Arc::new(AtomicBool::new(false)));
     let ended = over.clone();
@@ -274,7 +275,7 @@ fn dead_node(sandbox: &Sandbox) -> Result<()> {
         (asked, failed, slowest)
     });
     sandbox.dev("kill node-3")?;
-    // What is asked for here is that nothing happens meanwhile.
+    // The test is that nothing fails during this time.
     std::thread::park_timeout(ASKED_ON);
     over.store(true, Ordering::Relaxed);
     let (asked, failed, slowest) = client.join().map_err(|_| anyhow::anyhow!("the client panicked"))?;
@@ -288,27 +289,27 @@ fn requests_from_outside_reach_pods_from_every_node() {
     let sandbox = Sandbox::start("ingress", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
     let mut steps = Steps::new();
-    steps.step("an Ingress without a class has the cluster's own", || {
+    steps.step("an Ingress without a class gets the default class", || {
         START.iter().try_for_each(|row| row.run(&kubectl, "a"))
     });
-    steps.step("every node leads by host and path", || {
+    steps.step("every node routes by host and path", || {
         all_say(&sandbox, "plain.test", "/", "web-")?;
         all_say(&sandbox, "plain.test", "/api/", "web-")?;
         all_say(&sandbox, "plain.test", "/other", " 404 ")?;
         all_say(&sandbox, "guarded.test", "/", " 503 ")
     });
     steps.step("another namespace cannot serve a host until it is shared", || owned(&sandbox, &kubectl));
-    steps.step("a certificate is shown once it is there, and clients are sent to it", || secure(&sandbox, &kubectl));
+    steps.step("a certificate is served once its Secret exists, and clients are redirected to HTTPS", || secure(&sandbox, &kubectl));
     steps
-        .step("a load balancer's Service has its port of the nodes, and gives it back", || yielded(&sandbox, &kubectl));
-    steps.step("Gateways with addresses of their own share a port and a host", || dedicated(&sandbox, &kubectl));
+        .step("a LoadBalancer Service takes over its port on the nodes, and releases it", || yielded(&sandbox, &kubectl));
+    steps.step("Gateways with dedicated addresses share a port and a host", || dedicated(&sandbox, &kubectl));
     steps.step("a node dies, and no request fails", || dead_node(&sandbox));
-    steps.step("an authority gives a certificate to who asks", || certified(&sandbox, &kubectl));
-    steps.step("without Ingresses nobody listens", || {
+    steps.step("an ACME server issues a certificate for an annotated Ingress", || certified(&sandbox, &kubectl));
+    steps.step("without Ingresses the proxy does not listen", || {
         kubectl.prints("delete -n a ingress --all", "", &["deleted"])?;
         let address = sandbox.address("node-1")?;
         eventually("the port is closed", TOLD, || {
-            ensure!(connect(&address, 80).is_err(), "somebody listens at port 80");
+            ensure!(connect(&address, 80).is_err(), "port 80 is still open");
             Ok(())
         })
     });

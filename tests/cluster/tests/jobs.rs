@@ -1,4 +1,4 @@
-//! Jobs and CronJobs as people use them, and a leader that dies in the middle of one.
+//! Tests typical uses of Jobs and CronJobs, and a leader failure during a Job.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/job/>.
 
 use std::time::Duration;
@@ -10,7 +10,7 @@ use serde_json::Value;
 /// How long a Job may take on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Completions of the Job whose leader dies, and how many are there when it does.
+/// The Job's total completions, and how many it has when the leader is killed.
 const COMPLETIONS: usize = 12;
 const BEFORE: i64 = 3;
 
@@ -20,7 +20,7 @@ const MANY: &str = "apiVersion: batch/v1\nkind: Job\nmetadata: {name: many}\nspe
 
 const LIFE: &[(&str, &[Row])] = &[
     (
-        "a Job by hand",
+        "a manually created Job",
         &[
             row("create namespace NS", &["created"]),
             row("create job once -n NS --image=mesh.test/busybox:1 -- echo all is done", &["job.batch/once created"]),
@@ -35,7 +35,7 @@ const LIFE: &[(&str, &[Row])] = &[
         ],
     ),
     (
-        "a CronJob fires, and is fired by hand",
+        "a CronJob runs on schedule and manually",
         &[
             row(
                 "create cronjob tick -n NS --image=mesh.test/busybox:1 '--schedule=@every 1s' -- echo tick",
@@ -57,7 +57,7 @@ const LIFE: &[(&str, &[Row])] = &[
         ],
     ),
     (
-        "Jobs fail, number, rest and go",
+        "failed, Indexed, suspended and expiring Jobs",
         &[
             with("apply -n NS -f -", ENDS, &["fails created", "numbers created"]),
             row("wait -n NS --for=condition=failed job/fails --timeout=60s", &["condition met"]),
@@ -76,7 +76,7 @@ const LIFE: &[(&str, &[Row])] = &[
 ];
 
 #[test]
-fn jobs_end_as_the_guides_say_and_each_end_counts_once() {
+fn jobs_finish_and_count_each_pod_once() {
     let sandbox = Sandbox::start("jobs", 3).unwrap();
     let mut steps = Steps::new();
     let oldest = sandbox.kubectl(&clients()[0], "node-1");
@@ -84,7 +84,7 @@ fn jobs_end_as_the_guides_say_and_each_end_counts_once() {
         let kubectl = if *name == LIFE[1].0 { &oldest } else { &sandbox.newest("node-1") };
         steps.step(name, || rows.iter().try_for_each(|row| row.run(kubectl, "j")));
     }
-    steps.step("the leader dies in the middle: no end is lost, none counts twice", || leader_dies(&sandbox));
+    steps.step("the leader dies during a Job: every pod is counted exactly once", || leader_dies(&sandbox));
     steps.end();
 }
 
@@ -93,13 +93,13 @@ fn leader_dies(sandbox: &Sandbox) -> Result<()> {
     let other = if leader == "node-1" { "node-2" } else { "node-1" };
     let kubectl = sandbox.newest(other);
     kubectl.prints("apply -n j -f -", MANY, &["created"])?;
-    eventually("some have succeeded", LIMIT, || {
-        ensure!(job(&kubectl)?["status"]["succeeded"].as_i64() >= Some(BEFORE), "too few");
+    eventually("some pods have succeeded", LIMIT, || {
+        ensure!(job(&kubectl)?["status"]["succeeded"].as_i64() >= Some(BEFORE), "too few completions");
         Ok(())
     })?;
     sandbox.dev(&format!("kill {leader} --only mesh"))?;
-    eventually("another leads", LIMIT, || {
-        ensure!(sandbox.leader(other)? != leader, "nobody else does");
+    eventually("another node is the leader", LIMIT, || {
+        ensure!(sandbox.leader(other)? != leader, "the leader has not changed");
         Ok(())
     })?;
     sandbox.dev(&format!("start {leader}"))?;

@@ -1,5 +1,5 @@
-//! Every command that tells people something tells programs, too: `-o json` is one value, and all that is said besides goes to standard
-//! error. That each command has the flag is held by `crates/mesh`; exit codes are those of docs/commands.md.
+//! Tests that every command supports `-o json`: stdout is one JSON value and all other output goes to stderr.
+//! `crates/mesh` checks that each command has the flag. Exit codes must match the CLI reference.
 
 use std::path::Path;
 
@@ -7,7 +7,8 @@ use anyhow::{Context, Result, ensure};
 use cluster::{Cluster, Ended, Program, Steps, mesh};
 use serde_json::Value;
 
-/// Commands about a node of three, by its place, and a field of what they answer; in this order, since later ones take it apart.
+/// Commands for one of three nodes, by index, each with a field of its output. The order matters, because later ones
+/// dismantle the cluster.
 const COMMANDS: &[(usize, &str, &str)] = &[
     (0, "status", "/problems"),
     (0, "check", "/0/state"),
@@ -34,13 +35,13 @@ const COMMANDS: &[(usize, &str, &str)] = &[
     (0, "uninstall --yes", "/removed/0/what"),
 ];
 
-/// Exit codes, as docs/commands.md tells them.
+/// The exit codes in the CLI reference.
 const CODES: &[(&str, i32)] =
     &[("--version", 0), ("--help", 0), ("status --data-dir /none/such", 1), ("status --no-such-flag", 2), ("", 2)];
 
-/// What was said is one value; that of a command that finds something wrong, too.
+/// Parses stdout as one JSON value, even if the command reported a problem.
 fn value(ended: &Ended) -> Result<Value> {
-    serde_json::from_str(&ended.stdout).with_context(|| format!("no JSON: {ended}"))
+    serde_json::from_str(&ended.stdout).with_context(|| format!("invalid JSON: {ended}"))
 }
 
 fn backups(cluster: &Cluster, folder: &Path) -> Result<()> {
@@ -54,7 +55,7 @@ fn backups(cluster: &Cluster, folder: &Path) -> Result<()> {
 }
 
 #[test]
-fn what_commands_answer_is_for_programs_too() {
+fn commands_support_json_output() {
     let cluster = Cluster::start(3).unwrap();
     let folder = tempfile::tempdir().unwrap();
     let mut steps = Steps::new();
@@ -71,7 +72,7 @@ fn what_commands_answer_is_for_programs_too() {
 }
 
 #[test]
-fn exit_codes_are_those_of_the_manual() {
+fn exit_codes_match_documentation() {
     for (line, code) in CODES {
         let ended = Program::new(mesh(), line).run().unwrap();
         assert_eq!(ended.code, Some(*code), "mesh {line}: {ended}");

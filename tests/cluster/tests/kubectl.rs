@@ -1,4 +1,4 @@
-//! What people do with kubectl every day, with the oldest and the newest client at hand, through every node.
+//! Tests everyday kubectl commands with the oldest and newest client, through every node.
 //! Spec: <https://kubernetes.io/docs/reference/kubectl/>.
 
 #[path = "kubectl/rows.rs"]
@@ -7,9 +7,9 @@ mod rows;
 use anyhow::Result;
 use cluster::{Cluster, Steps, clients};
 
-/// Runs the rows for each client and node, the clients side by side: each combination in a namespace of its own.
+/// Runs the cases for each client and node in a separate namespace. The clients run concurrently.
 #[test]
-fn kubectl_old_and_new_works_through_every_node() {
+fn old_and_new_kubectl_work_through_every_node() {
     let cluster = Cluster::start(3).unwrap();
     let all = std::thread::scope(|scope| {
         let runs: Vec<_> = clients().iter().map(|client| scope.spawn(|| of_client(&cluster, client))).collect();
@@ -48,7 +48,7 @@ fn watch(kubectl: &cluster::Kubectl, other: &cluster::Kubectl, namespace: &str) 
             "apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {name}, labels: {{watched: 'yes'}}}}\ndata: {{k: {value}}}"
         )
     };
-    // Whether the watch begins before or after the first: its list shows that one then.
+    // If the watch starts after this write, its initial list shows the object.
     other.prints(&format!("create -n {namespace} -f -"), &make("w1", "one"), &["created"])?;
     watched.says("one")?;
     other.prints(&format!("apply -n {namespace} -f -"), &make("w1", "two"), &["configured"])?;

@@ -1,4 +1,4 @@
-//! Leaving for good, tokens that admit once, names taken over.
+//! Tests leaving the cluster permanently, single-use join tokens and reusing node names.
 
 use std::path::Path;
 use std::time::Duration;
@@ -6,44 +6,44 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cluster::{Cluster, Kubectl, Launch, Node, Program, Sandbox, Steps, becomes, eventually, named, refuses, row};
 
-/// Servers with a budget, and a pod that no controller makes anew.
+/// Servers with a disruption budget, and a pod without a controller.
 const PODS: &str = include_str!("leave/pods.yaml");
 
-/// How long the cluster may take to forget a member, on a busy machine.
+/// How long the cluster may take to remove a member on a busy machine.
 const FORGET_LIMIT: Duration = Duration::from_secs(30);
 
 #[test]
-fn a_node_that_leaves_is_forgotten_and_the_rest_goes_on() {
+fn cluster_continues_after_node_leaves() {
     let mut cluster = Cluster::start(3).unwrap();
     let mut steps = Steps::new();
     let kept = cluster.root().join("kept");
-    steps.step("something is stored", || {
+    steps.step("an object is stored", || {
         cluster.newest(2).prints("create configmap before -n default --from-literal=k=v", "", &["created"]).map(drop)
     });
-    steps.step("an old copy of its data directory is kept aside", || {
+    steps.step("a copy of the node's data directory is saved", || {
         cluster.nodes[2].stop()?;
         copy(&cluster.nodes[2].dir, &kept)?;
         cluster.restart(2)
     });
     steps.step("the third node leaves", || leave(&mut cluster, 2));
     steps.step("the other two work", || works(&cluster, "after"));
-    steps.step("what left cannot come back with its old data", || comes_not_back(&cluster, &kept));
+    steps.step("a node that left cannot rejoin with its old data", || comes_not_back(&cluster, &kept));
     steps.step("the same machine joins as a new node", || join_anew(&mut cluster));
     steps.step("the leader leaves", || {
         let leader = cluster.leader()?;
         leave(&mut cluster, leader)
     });
     steps.step("the others work without it", || works(&cluster, "later"));
-    steps.step("a token for one use admits one node", || once(&cluster));
+    steps.step("a single-use token admits one node", || once(&cluster));
     steps.end();
 }
 
 #[test]
-fn a_node_that_leaves_moves_its_pods_away_first_as_their_budget_allows() {
+fn leaving_node_drains_within_disruption_budget() {
     let sandbox = Sandbox::start("leave", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
     let mut steps = Steps::new();
-    steps.step("servers run, one on each node, under a budget that spares none; and a pod of nobody's", || {
+    steps.step("one server runs on each node under a budget that allows no disruption, plus an unmanaged pod", || {
         kubectl.prints(
             "apply -f -",
             PODS,
@@ -53,13 +53,13 @@ fn a_node_that_leaves_moves_its_pods_away_first_as_their_budget_allows() {
         becomes("get pod fixed", &["Running"]).run(&kubectl, "")?;
         row("get pods -l app=web -o wide", &["node-1", "node-2", "node-3"]).run(&kubectl, "")
     });
-    steps.step("what nobody would make anew is not lost without a word, and nothing has changed", || {
+    steps.step("leave fails because of the unmanaged pod, and nothing changes", || {
         sandbox.on("node-3", "leave").run()?.refuses(&["default/fixed", "--force", "has not left"])?;
         row("get node node-3", &["!SchedulingDisabled"]).run(&kubectl, "")
     });
-    steps.step("the budget is respected: the node is cordoned and stays, its server runs on", || {
+    steps.step("the budget is respected: the node is cordoned and stays, and its server keeps running", || {
         let said = sandbox.on("node-3", "leave --force --timeout 7s").run()?;
-        said.refuses(&["stays for now", "disruption budget", "has not left", "default/web-", "uncordon"])?;
+        said.refuses(&["cannot evict pod", "disruption budget", "has not left", "default/web-", "uncordon"])?;
         row("get node node-3", &["SchedulingDisabled"]).run(&kubectl, "")?;
         row("get deployment web", &["3/3"]).run(&kubectl, "")
     });
@@ -72,25 +72,25 @@ fn a_node_that_leaves_moves_its_pods_away_first_as_their_budget_allows() {
         refuses("get pod fixed", "", &["NotFound"]).run(&kubectl, "")?;
         becomes("get deployment web", &["3/3"]).run(&kubectl, "")
     });
-    steps.step("a node leaves at once when told to, and nothing of its pods runs on", || {
+    steps.step("a node leaves immediately on request, and none of its pods keep running", || {
         sandbox.on("node-2", "leave --no-drain").run()?.prints(&["node node-2 has left the cluster"])?;
         gone(&sandbox, &kubectl, "node-2")
     });
     steps.end();
 }
 
-/// Neither its Node object nor a container is left, and its data directory is empty.
+/// Checks that the node has no Node object, no containers and an empty data directory.
 fn gone(sandbox: &Sandbox, kubectl: &Kubectl, node: &str) -> Result<()> {
-    eventually("the end of the node", FORGET_LIMIT, || {
+    eventually("the node is cleaned up", FORGET_LIMIT, || {
         let data = std::fs::read_dir(sandbox.home(node).join("data"))?.count();
-        ensure!(data == 0, "its data directory holds {data} things");
+        ensure!(data == 0, "its data directory has {data} entries");
         Ok(())
     })?;
     let socket = Path::new("/run/mesh-dev").join(&sandbox.name).join(node).join("containerd.sock");
     let containers = Program::new(Path::new("ctr"), &format!("-a {} -n mesh containers list -q", socket.display()));
     let containers = containers.run()?.prints(&[])?;
     ensure!(containers.trim().is_empty(), "containers are left: {containers}");
-    eventually("the end of its Node object", FORGET_LIMIT, || {
+    eventually("its Node object is deleted", FORGET_LIMIT, || {
         let nodes = kubectl.prints("get nodes -o name", "", &["node/node-1"])?;
         ensure!(!nodes.contains(node), "{nodes}");
         Ok(())
@@ -101,15 +101,15 @@ fn leave(cluster: &mut Cluster, node: usize) -> Result<()> {
     let leaver = &mut cluster.nodes[node];
     let name = leaver.name.clone();
     leaver.command("leave").run()?.prints(&[&name, "has left the cluster"])?;
-    ensure!(leaver.ended()?.success(), "it did not end well: {}", leaver.log());
+    ensure!(leaver.ended()?.success(), "the node exited with an error: {}", leaver.log());
     let left = std::fs::read_dir(&leaver.dir)?.map(|entry| Ok(entry?.file_name())).collect::<Result<Vec<_>>>()?;
     ensure!(left.is_empty(), "its data directory still holds {left:?}");
     let rest: Vec<_> = cluster.nodes.iter().filter(|node| node.runs()).collect();
     for node in rest {
-        eventually("the member is forgotten", FORGET_LIMIT, || {
+        eventually("the member is removed", FORGET_LIMIT, || {
             let status = node.status()?;
             let members = status["members"].as_array().context("no members")?;
-            ensure!(members.iter().all(|member| member["name"] != name.as_str()), "{name} is a member");
+            ensure!(members.iter().all(|member| member["name"] != name.as_str()), "{name} is still a member");
             ensure!(status["leader"].is_string(), "no leader");
             Ok(())
         })?;
@@ -117,7 +117,7 @@ fn leave(cluster: &mut Cluster, node: usize) -> Result<()> {
     cluster.settle()
 }
 
-/// Each running node takes a write, and the others show it.
+/// Checks that each running node accepts a write and that all others show it.
 fn works(cluster: &Cluster, name: &str) -> Result<()> {
     let running: Vec<_> = (0..cluster.nodes.len()).filter(|node| cluster.nodes[*node].runs()).collect();
     for node in &running {
@@ -132,23 +132,23 @@ fn works(cluster: &Cluster, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// What left and was forgotten: it is told so, ends by itself, and changes nothing.
+/// Checks that a removed node that restarts reports its removal, exits and changes nothing.
 fn comes_not_back(cluster: &Cluster, kept: &Path) -> Result<()> {
     let mut ghost = Node::new(cluster.root(), "n3")?;
     ghost.dir = kept.to_owned();
     let before = cluster.nodes[0].status()?;
-    let parts = ["was removed from", "cluster for ever", "member.json", "join as a new node"];
+    let parts = ["was removed from", "cluster permanently", "member.json", "join as a new node"];
     ghost.program(Launch::Up, "").run()?.refuses(&parts)?;
     ghost.program(Launch::Join(&cluster.line), "").run()?.refuses(&parts)?;
     let after = cluster.nodes[0].status()?;
     for what in ["leader", "term"] {
-        ensure!(before[what] == after[what], "{what} was {} and is {}", before[what], after[what]);
+        ensure!(before[what] == after[what], "{what} changed from {} to {}", before[what], after[what]);
     }
     ensure!(named(&before, "voter") == named(&after, "voter"), "the quorum changed");
     Ok(())
 }
 
-/// Of two members one votes; the other names it, and the machine goes on there.
+/// Joins through the standby of a two-member cluster, which redirects the machine to the voter.
 fn join_anew(cluster: &mut Cluster) -> Result<()> {
     let [founder, standby] = [0, 1 - cluster.leader()?].map(|node| cluster.nodes[node].ports.control.to_string());
     let line = cluster.line.replace(&founder, &standby);
@@ -163,13 +163,13 @@ fn once(cluster: &Cluster) -> Result<()> {
     let line = cluster.nodes[running].command("token create --once").run()?.prints(&["mesh join"])?;
     let (mut first, second) = (Node::new(cluster.root(), "once")?, Node::new(cluster.root(), "twice")?);
     first.start(Launch::Join(line.trim()))?;
-    let parts = ["was for one use and has been used", "mesh token create"];
+    let parts = ["is single-use and has been used", "mesh token create"];
     second.program(Launch::Join(line.trim()), "").run()?.refuses(&parts)?;
     cluster.nodes[running].command("token list").run()?.prints(&["used by once"])?;
     Ok(())
 }
 
-/// A copy of a data directory, with its modes.
+/// Copies a data directory, preserving file modes.
 fn copy(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {

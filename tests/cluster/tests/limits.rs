@@ -116,7 +116,7 @@ fn logql(client: &Client, dice: &mut Dice) -> Result<()> {
     }
     let count = r#"count_over_time({job="events",namespace="default",kind="Pod"}[1d])"#;
     client.query(LOKI, &format!("sum({})", [count; 10].join("+")), 1000, &[200], r#""2000"]"#)?;
-    client.query(LOKI, count, 11_000, &[400], "too many numbers")?;
+    client.query(LOKI, count, 11_000, &[400], "too many values")?;
     client.query(LOKI, &[count; 11].join("+"), 1, &[400], "more than 10 counts")?;
     let joined = nested(dice, count, GROWING[0], 48, QUERY_BYTES);
     client.query(LOKI, &joined, 1, &[400], "label value of more than 4096 bytes")?;

@@ -1,8 +1,8 @@
-//! Every command that stands in a block of README.md and docs/ is run, in the order of its page, and does not fail.
+//! Runs every command in the code blocks of README.md and docs/, in page order, and checks that it succeeds.
 //!
-//! A ```` ```sh ```` block begins from nothing, in a network of its own; a ```` ```console ```` block has a cluster, as those of the
-//! examples have, and prints what the page shows below it. What cannot run here has a line before its block that no reader sees:
-//! `<!-- elsewhere: the reason -->`. Commands that stand in a sentence are held to the command line by `crates/mesh`.
+//! A ```` ```sh ```` block starts from scratch in its own network namespace. A ```` ```console ```` block has a running
+//! cluster, like the examples, and must print the output shown. A block that cannot run here is preceded by the hidden
+//! comment `<!-- elsewhere: the reason -->`. `crates/mesh` checks inline commands against the CLI definition.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,29 +11,29 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cluster::{Sandbox, Session, Steps, clients, commands, eventually, mesh};
 
-/// How long a command may say nothing: one starts three nodes, on a busy machine.
+/// How long a command may print nothing. One of them starts three nodes on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// How long one that never ends is watched.
+/// The prefix for commands that never exit.
 const WATCHED: &str = "timeout 5";
 
-/// What ends a command that is watched, as timeout(1) tells it.
+/// The exit code of timeout(1) when it stops a command.
 const STOPPED: i32 = 124;
 
-/// Before a block that is not run.
+/// The marker before a block that is not run.
 const ELSEWHERE: &str = "<!-- elsewhere: ";
 
-/// What stands in the manual for something that has another name here: nobody's own sandbox is touched.
+/// Substitutions that keep the test from touching a developer's own sandbox.
 const PLACEHOLDERS: &[(&str, &str)] = &[("/var/lib/mesh-dev/dev/", "/var/lib/mesh-dev/t-manual/")];
 
-/// A block of a page.
+/// A code block.
 #[derive(Debug, PartialEq, Eq)]
 struct Block {
     kind: String,
     text: String,
 }
 
-/// Blocks of commands that are to be run.
+/// Returns the blocks to run.
 fn blocks(page: &str) -> Result<Vec<Block>> {
     let (mut found, mut open, mut before) = (Vec::new(), None::<Block>, "");
     for line in page.lines().map(str::trim_start) {
@@ -41,7 +41,7 @@ fn blocks(page: &str) -> Result<Vec<Block>> {
             (Some(_), Some(_)) => found.extend(open.take().filter(|block| ["sh", "console"].contains(&&*block.kind))),
             (Some(kind), None) => {
                 let reason = before.strip_prefix(ELSEWHERE).map(|reason| reason.trim_end_matches("-->").trim());
-                ensure!(reason != Some(""), "a block is run elsewhere, and nobody says why");
+                ensure!(reason != Some(""), "a block is marked as run elsewhere without a reason");
                 let kind = if reason.is_some() { "" } else { kind };
                 open = Some(Block { kind: kind.into(), text: String::new() });
             }
@@ -53,7 +53,7 @@ fn blocks(page: &str) -> Result<Vec<Block>> {
     Ok(found)
 }
 
-/// README.md and all of docs/ that has commands.
+/// Returns the pages of README.md and docs/ that have commands.
 fn pages() -> Result<Vec<(String, Vec<Block>)>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let (mut files, mut directories) = (Vec::new(), vec![root.join("docs")]);
@@ -79,7 +79,8 @@ fn pages() -> Result<Vec<(String, Vec<Block>)>> {
     Ok(pages.into_iter().filter(|(_, blocks)| !blocks.is_empty()).collect())
 }
 
-/// A line as it is run here. A node stays in the foreground: the reader takes another terminal, and so does this.
+/// Adapts a command for the test. A node runs in the foreground, so the test backgrounds it where the reader would open
+/// another terminal.
 fn here(line: &str, number: usize) -> String {
     let line = line.split(" #").next().unwrap_or_default().trim();
     let line = PLACEHOLDERS.iter().fold(line.to_owned(), |line, (from, to)| line.replace(from, to));
@@ -106,7 +107,7 @@ fn follow(page: &str, blocks: &[Block], sandbox: &Sandbox, bin: &Path) -> Result
         ],
     };
     let mut session = Session::start(folder.path(), bin, alone, &variables)?;
-    // So that each node has a log of its own.
+    // Gives each node its own log.
     let mut number = 0;
     for block in blocks {
         let lines: Vec<(String, Option<cluster::Command>)> = match &*block.kind {
@@ -119,7 +120,7 @@ fn follow(page: &str, blocks: &[Block], sandbox: &Sandbox, bin: &Path) -> Result
         for (line, shown) in lines.iter().filter(|(line, _)| !line.trim().is_empty()) {
             number += 1;
             let (code, said) = session.run(&here(line, number), PATIENCE)?;
-            ensure!(code == 0 || code == STOPPED, "{page}: `{line}` ended with {code}: {said}");
+            ensure!(code == 0 || code == STOPPED, "{page}: `{line}` exited with {code}: {said}");
             if let Some(shown) = shown {
                 shown.fits(&said).with_context(|| page.to_owned())?;
             }
@@ -129,25 +130,25 @@ fn follow(page: &str, blocks: &[Block], sandbox: &Sandbox, bin: &Path) -> Result
 }
 
 #[test]
-fn every_command_of_the_manual_works() {
+fn manual_commands_succeed() {
     let sandbox = Sandbox::start("pages", 2).unwrap();
     let bin = sandbox.root().join("bin");
     fs::create_dir(&bin).unwrap();
     std::os::unix::fs::symlink(mesh(), bin.join("mesh")).unwrap();
     std::os::unix::fs::symlink(&clients()[clients().len() - 1].path, bin.join("kubectl")).unwrap();
     let kubectl = sandbox.newest("node-1");
-    eventually("the cluster is there", PATIENCE, || kubectl.prints("get nodes", "", &["!NotReady"])).unwrap();
+    eventually("the cluster is ready", PATIENCE, || kubectl.prints("get nodes", "", &["!NotReady"])).unwrap();
     let mut steps = Steps::new();
     for (page, blocks) in pages().unwrap() {
         steps.step(&page, || follow(&page, &blocks, &sandbox, &bin));
     }
-    // Where a page broke off.
+    // Clean up in case a page failed midway.
     let _ = cluster::Program::new(mesh(), "dev down --name t-manual").run();
     steps.end();
 }
 
 #[test]
-fn a_block_that_runs_elsewhere_says_why() {
+fn skipped_block_needs_a_reason() {
     let found = blocks("```sh\none\n```\n<!-- elsewhere: no ssh -->\n```sh\ntwo\n```\n```yaml\na: b\n```\n").unwrap();
     assert_eq!(found, [Block { kind: "sh".into(), text: "one\n".into() }]);
     assert!(blocks("<!-- elsewhere: -->\n```sh\ntwo\n```\n").is_err());

@@ -1,4 +1,4 @@
-//! Founding, joining, growing and restarting.
+//! Tests creating, joining, growing and restarting a cluster.
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,45 +7,46 @@ use anyhow::{Result, ensure};
 use cluster::{Cluster, Launch, Node, Program, Steps, eventually, named};
 use serde_json::Value;
 
-/// How long what spreads by gossip may take on a busy machine.
+/// How long gossip may take to propagate on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Copies of disks, beside their data directories: of a time with one member, and with three.
+/// The suffixes of data directory copies, taken when the cluster has one member and three.
 const ALONE: &str = "alone";
 const TOGETHER: &str = "together";
 
-/// Where a data directory is put meanwhile; none of the copies' names, since one of them may be there.
+/// The suffix for a temporarily moved data directory. It differs from those of the copies, which may exist at the same
+/// time.
 const AWAY: &str = "away";
 
 #[test]
-fn the_only_voter_leaves_and_the_other_member_goes_on() {
+fn cluster_continues_after_only_voter_leaves() {
     let mut cluster = Cluster::start(2).unwrap();
     let voter = cluster.leader().unwrap();
     cluster.nodes[voter].command("leave --no-drain").run().unwrap().prints(&["has left the cluster"]).unwrap();
     let left = cluster.nodes.remove(1 - voter);
-    eventually("it votes alone", PATIENCE, || {
-        ensure!(named(&left.status()?, "voter") == [left.name.as_str()], "it does not");
+    eventually("the remaining node is the only voter", PATIENCE, || {
+        ensure!(named(&left.status()?, "voter") == [left.name.as_str()], "it is not the only voter");
         Ok(())
     })
     .unwrap();
 }
 
 #[test]
-fn a_cluster_grows_from_one_node_to_three_voters_and_comes_back_after_a_restart() {
+fn cluster_grows_to_three_voters_and_survives_restart() {
     let mut cluster = Cluster::start(1).unwrap();
     let mut steps = Steps::new();
     steps.step("one node is ready and votes", || check(&cluster, &["n1"], &[]));
-    steps.step("its disk is copied", || copied(&mut cluster, 0, ALONE));
+    steps.step("its data directory is copied", || copied(&mut cluster, 0, ALONE));
     cluster.grow().unwrap();
-    steps.step("of two nodes one votes and one stands by", || {
+    steps.step("two nodes are one voter and one standby", || {
         cluster.settle()?;
         cluster::eventually("a standby", PATIENCE, || check(&cluster, &["n1"], &["n2"]))
     });
-    steps.step("the API answers on the standby", || api_answers(&cluster, 1));
-    steps.step("the standby sends people to the voter, and asks it for nothing that it may not have", || {
-        cluster.nodes[1].command("token list").run()?.refuses(&["n2 is no voter", "run this on n1"])?;
+    steps.step("the standby serves the API", || api_answers(&cluster, 1));
+    steps.step("the standby refers users to the voter, and makes no unauthorized requests to it", || {
+        cluster.nodes[1].command("token list").run()?.refuses(&["n2 is not a voter", "run this on n1"])?;
         let log = cluster.nodes[0].log();
-        ensure!(!log.contains("call refused"), "{log}");
+        ensure!(!log.contains("call rejected"), "{log}");
         Ok(())
     });
     cluster.grow().unwrap();
@@ -53,28 +54,28 @@ fn a_cluster_grows_from_one_node_to_three_voters_and_comes_back_after_a_restart(
         cluster.settle()?;
         check(&cluster, &["n1", "n2", "n3"], &[])
     });
-    steps.step("status tells a person the same", || {
+    steps.step("the human-readable status agrees", || {
         cluster::eventually("gossip from all", PATIENCE, || status_for_people(&cluster.nodes[1]))
     });
-    steps.step("the API answers on each of them", || (0..3).try_for_each(|node| api_answers(&cluster, node)));
+    steps.step("each node serves the API", || (0..3).try_for_each(|node| api_answers(&cluster, node)));
     steps.step("joining again changes nothing and says so", || join_again(&mut cluster));
-    steps.step("a restart of all nodes resumes", || restart_all(&mut cluster));
-    steps.step("leadership moves where a person wants it", || move_leader(&cluster));
-    steps.step("a node writes its state when it is told to", || {
+    steps.step("the cluster resumes after all nodes restart", || restart_all(&mut cluster));
+    steps.step("leadership moves to the requested node", || move_leader(&cluster));
+    steps.step("a node writes a snapshot on request", || {
         let said = cluster.nodes[1].command("snapshot -o json").run()?.prints(&["n2"])?;
         let entry = serde_json::from_str::<Value>(&said)?["entry"].as_u64();
         ensure!(entry > Some(0), "{said}");
         Ok(())
     });
-    steps.step("a disk that is put back does not vote, and its node is promoted again", || put_back(&mut cluster));
-    steps.step("one that is put back to before others joined does not lead a cluster of its own", || {
+    steps.step("a node with a rolled-back disk does not vote until it is promoted again", || put_back(&mut cluster));
+    steps.step("a node rolled back to before others joined does not lead a separate cluster", || {
         alone(&mut cluster)
     });
     steps.end();
 }
 
 #[test]
-fn a_cluster_whose_pod_ranges_are_given_out_gets_another_while_it_runs() {
+fn exhausted_pod_ranges_can_be_extended() {
     let root = tempfile::tempdir().unwrap();
     let settings = root.path().join("one-node.yaml");
     std::fs::write(&settings, "podRanges: [10.42.0.0/24]\n").unwrap();
@@ -90,7 +91,7 @@ fn a_cluster_whose_pod_ranges_are_given_out_gets_another_while_it_runs() {
     listed.prints(&["10.42.0.0/24", "1 of 1", "10.44.0.0/16", "1 of 512"]).unwrap();
 }
 
-/// Every node shows these roles, the same leader, and itself ready.
+/// Checks that every node is ready and reports these roles and the same leader.
 fn check(cluster: &Cluster, voters: &[&str], standbys: &[&str]) -> Result<()> {
     let mut leaders = std::collections::BTreeSet::new();
     for node in &cluster.nodes {
@@ -111,7 +112,7 @@ fn api_answers(cluster: &Cluster, node: usize) -> Result<()> {
 }
 
 fn status_for_people(node: &Node) -> Result<()> {
-    let parts = ["Node     n2", "ready", "3 of 3 members heard", "Leader   n", "NAME", "ROLE", "n1", "n3", "voter"];
+    let parts = ["Node     n2", "ready", "3 of 3 members reachable", "Leader   n", "NAME", "ROLE", "n1", "n3", "voter"];
     node.command("status").run()?.prints(&parts)?;
     Ok(())
 }
@@ -142,7 +143,7 @@ fn restart_all(cluster: &mut Cluster) -> Result<()> {
         node.launch(Launch::Up, "")?;
     }
     for node in &cluster.nodes {
-        node.says("goes on in its cluster")?;
+        node.says("restarted as a member")?;
     }
     cluster.settle()?;
     for node in 0..3 {
@@ -160,13 +161,13 @@ fn move_leader(cluster: &Cluster) -> Result<()> {
     let told: Value = serde_json::from_str(&said)?;
     ensure!(told["leader"] == to.name.as_str() && told["former"] == cluster.nodes[former].name.as_str(), "{said}");
     cluster::eventually("the new leader", PATIENCE, || {
-        ensure!(cluster.nodes[cluster.leader()?].name == to.name, "another leads");
+        ensure!(cluster.nodes[cluster.leader()?].name == to.name, "another node is the leader");
         Ok(())
     })?;
     asked.command("leader move nobody").run()?.refuses(&["nobody", "mesh status"]).map(drop)
 }
 
-/// Stops a node, copies its disk as a virtual machine's would be, and starts it again.
+/// Stops a node, copies its data directory like a VM snapshot, and restarts it.
 fn copied(cluster: &mut Cluster, node: usize, name: &str) -> Result<()> {
     cluster.nodes[node].stop()?;
     let dir = &cluster.nodes[node].dir;
@@ -185,7 +186,7 @@ fn put_back(cluster: &mut Cluster) -> Result<()> {
     let node = (cluster.leader()? + 1) % 3;
     copied(cluster, node, TOGETHER)?;
     cluster.settle()?;
-    // The others write down how far it has come: the second note is of a time after the first object.
+    // Peers persist this node's log position. The second record is from after the first object was written.
     let note = cluster.nodes[(node + 1) % 3].dir.join("standings");
     for name in ["later", "latest"] {
         let before = std::fs::read(&note).ok();
@@ -194,8 +195,8 @@ fn put_back(cluster: &mut Cluster) -> Result<()> {
             "",
             &["created"],
         )?;
-        cluster::eventually("a note of it", PATIENCE, || {
-            ensure!(std::fs::read(&note).ok() != before, "it is as before");
+        cluster::eventually("the log position is recorded", PATIENCE, || {
+            ensure!(std::fs::read(&note).ok() != before, "the record has not changed");
             Ok(())
         })?;
     }
@@ -203,9 +204,9 @@ fn put_back(cluster: &mut Cluster) -> Result<()> {
     cluster.nodes[node].stop()?;
     copy(&dir.with_extension(TOGETHER), &dir)?;
     cluster.nodes[node].launch(Launch::Up, "")?;
-    cluster::eventually("its promotion", PATIENCE, || {
+    cluster::eventually("the node is promoted", PATIENCE, || {
         let log = cluster.nodes[node].log();
-        let parts = ["disk was put back to an older state", "disk is up to date again"];
+        let parts = ["disk was rolled back to an older state", "disk is up to date again"];
         ensure!(parts.iter().all(|part| log.contains(part)), "{log}");
         Ok(())
     })?;
@@ -220,7 +221,7 @@ fn alone(cluster: &mut Cluster) -> Result<()> {
     copy(&dir.with_extension(ALONE), &dir)?;
     cluster.nodes[0].launch(Launch::Up, "")?;
     let ended = cluster.nodes[0].ended()?;
-    ensure!(!ended.success(), "it ended with {ended}");
+    ensure!(!ended.success(), "the node exited with {ended}");
     let parts = ["from before other members joined", "mesh join --replace"];
     cluster.nodes[0].program(Launch::Up, "").run()?.refuses(&parts)?;
     std::fs::remove_dir_all(&dir)?;

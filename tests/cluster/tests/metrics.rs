@@ -1,5 +1,5 @@
-//! Deployments that grow by figures of others: an adapter behind the API server tells them, as one of Prometheus does. Spec:
-//! <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/#scaling-on-custom-metrics>.
+//! Tests autoscaling on custom and external metrics, served by an aggregated adapter like the Prometheus one.
+//! Spec: <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/#scaling-on-custom-metrics>.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use cluster::{Program, Row, Sandbox, Steps, becomes, clients, row, with};
 
-/// The adapter's Service, and what it answers for.
+/// The adapter's Service and APIServices.
 const SERVED: &str = "
 apiVersion: v1
 kind: Service
@@ -46,7 +46,7 @@ spec:
   versionPriority: 100
 ";
 
-/// One grows by its pods' requests, one by those of a Service, one by a queue somewhere else.
+/// Autoscalers on a Pods metric, an Object metric and an External metric.
 const SCALED: &str = "
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
@@ -115,15 +115,15 @@ struct Adapter(Child);
 
 impl Drop for Adapter {
     fn drop(&mut self) {
-        // It may have ended already.
+        // It may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// Starts it on a node; returns it with what names it to the cluster.
+/// Starts the adapter on a node, and returns it with the manifests that register it.
 fn start(sandbox: &Sandbox, node: &str) -> Result<(Adapter, String)> {
-    let (client, folder) = (clients().last().context("a kubectl is there")?, sandbox.root());
+    let (client, folder) = (clients().last().context("a kubectl is installed")?, sandbox.root());
     let key = rcgen::generate_simple_self_signed(["adapter.default.svc".to_owned()])?;
     fs::write(folder.join("adapter.pem"), key.cert.pem() + &key.signing_key.serialize_pem())?;
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/metrics/adapter.py");
@@ -136,19 +136,19 @@ fn start(sandbox: &Sandbox, node: &str) -> Result<(Adapter, String)> {
 }
 
 #[test]
-fn deployments_grow_by_figures_of_others() {
+fn deployments_scale_on_custom_and_external_metrics() {
     let sandbox = Sandbox::start("metrics", 2).unwrap();
-    // This node does not vote: what it is asked goes through another.
+    // This node is not a voter, so it forwards requests to another.
     let kubectl = sandbox.newest("node-2");
     let tell = |name: &str, number: u32| fs::write(sandbox.root().join(name), number.to_string());
     tell("requests", 25).and_then(|()| tell("queue", 1000)).unwrap();
     let (_adapter, served) = start(&sandbox, "node-1").unwrap();
     let all = |rows: &[Row]| rows.iter().try_for_each(|row| row.run(&kubectl, "a"));
     let mut steps = Steps::new();
-    steps.step("an adapter answers", || kubectl.prints("apply -f -", &served, &["created"]).map(drop));
+    steps.step("the adapter responds", || kubectl.prints("apply -f -", &served, &["created"]).map(drop));
     steps.step("start", || all(START));
-    steps.step("they grow", || all(GROWN));
-    steps.step("and shrink", || {
+    steps.step("the Deployments scale up", || all(GROWN));
+    steps.step("the Deployments scale down", || {
         tell("requests", 5)?;
         becomes("get -n NS deployment pods", &["1/1"]).run(&kubectl, "a")
     });

@@ -1,5 +1,5 @@
-//! The life of the package on a fresh Debian machine: installed, upgraded over a running node while its pods are called, removed,
-//! purged. What is left is looked for as an administrator would.
+//! Tests the Debian package on a fresh machine: install, upgrade while pods serve traffic, remove and purge. Leftovers
+//! are searched for with ordinary system tools.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -10,23 +10,23 @@ use testkit::image::Image;
 
 const WEB: &str = include_str!("heal_node/web.yaml");
 
-/// How long packing may take: three archives, as small as they get.
+/// How long packaging may take: three archives at maximum compression.
 const PACK_LIMIT: Duration = Duration::from_secs(200);
 
-/// How long what a restart changes may take to be as it was, on a busy machine.
+/// How long the node may take to recover from a restart on a busy machine.
 const SOON: Duration = Duration::from_secs(60);
 
-/// How long a call may take. Packets wait for a moment while the data plane is replaced.
+/// The timeout for one call. Packets are briefly delayed while the data plane is replaced.
 const CALL_SECONDS: u32 = 3;
 
-/// What tells of a node: nothing of it is to be there before, and after a purge.
+/// Lists everything that a node creates. None of it may exist before the install or after a purge.
 const TRACES: &str = "ls -d /var/lib/mesh* /run/mesh /var/log/pods /var/log/containers /var/lib/kubelet /etc/default/mesh; \
                       ls /etc/systemd/system/multi-user.target.wants | grep mesh; find /sys/fs/cgroup -type d -name 'mesh*' ! -path '*system.slice*'; \
                       nft list tables; ip -o link | grep -vE ' (lo|eth0)@?'; ip -o address show lo | grep -vE '127.0.0.1|::1'; \
                       ip route | grep -v eth0; mount | grep -E 'mesh|netns'; ctr namespaces list -q; \
                       for p in /proc/[0-9]*; do tr '\\0' ' ' < $p/cmdline; echo; done | grep -E '^[^ ]*(mesh|shim)'";
 
-/// Packages `binary`; returns the one for Debian.
+/// Packages `binary` and returns the `.deb`.
 fn pack(binary: &Path, folder: &Path) -> Result<PathBuf> {
     let small = folder.join("mesh");
     Program::new(Path::new("strip"), "-o").arg(&small).arg(binary).run()?.prints(&[])?;
@@ -44,12 +44,12 @@ fn is_removed(machine: &Machine) -> Result<()> {
         .run("for p in /proc/[0-9]*; do tr '\\0' ' ' < $p/cmdline; echo; done | grep -cE '^[^ ]*shim'")?
         .run()?
         .prints(&[])?;
-    ensure!(shims.trim().parse::<usize>()? >= 2, "{shims} containers run");
+    ensure!(shims.trim().parse::<usize>()? >= 2, "{shims} containers are running");
     Ok(())
 }
 
 #[test]
-fn a_package_comes_is_upgraded_and_goes_without_a_trace() {
+fn deb_installs_upgrades_and_purges_cleanly() {
     let machine = Machine::boot("package").unwrap();
     let (first, second) = (machine.root().join("first"), machine.root().join("second"));
     [&first, &second].into_iter().for_each(|folder| std::fs::create_dir(folder).unwrap());
@@ -59,7 +59,7 @@ fn a_package_comes_is_upgraded_and_goes_without_a_trace() {
     let traces = || Ok::<_, anyhow::Error>(machine.run(TRACES)?.run()?.stdout);
     let mut steps = Steps::new();
     machine.apt("update").unwrap();
-    // What the package needs; so that what is there before can be compared.
+    // Install the dependencies first, so that the baseline includes them.
     machine.apt("install -y --no-install-recommends containerd runc nftables").unwrap();
     let before = traces().unwrap();
     let began = Instant::now();
@@ -72,13 +72,13 @@ fn a_package_comes_is_upgraded_and_goes_without_a_trace() {
             "mesh kubeconfig",
         ])?;
         machine.run("systemctl is-enabled mesh && mesh status --wait")?.run()?.prints(&["ready"])?;
-        eventually("it is a node", SOON, || machine.kubectl()?.prints("get nodes", "", &["Ready", "!NotReady"]))?;
-        println!("    a node after {:.1?}", began.elapsed());
+        eventually("the node is ready", SOON, || machine.kubectl()?.prints("get nodes", "", &["Ready", "!NotReady"]))?;
+        println!("    ready after {:.1?}", began.elapsed());
         Ok(())
     });
     let kubectl = machine.kubectl().unwrap();
     let (mut callers, node) = (None, ["m-package".to_owned()]);
-    steps.step("a pod serves another", || {
+    steps.step("one pod serves another", || {
         let image = machine.root().join("busybox.tar");
         Image::busybox(BUSYBOX)?.write(&image)?;
         let image = machine.copy(&image)?;
@@ -91,14 +91,14 @@ fn a_package_comes_is_upgraded_and_goes_without_a_trace() {
     });
     let pods = "get pods -o 'jsonpath={.items[*].metadata.uid} {.items[*].status.containerStatuses[0].restartCount}'";
     let (running, upgraded) = (kubectl.prints(pods, "", &[]).unwrap(), uptime().unwrap());
-    steps.step("an upgrade restarts the node, and no pod; no call fails", || {
+    steps.step("an upgrade restarts the node but no pod, and no call fails", || {
         let process = "systemctl show -P MainPID mesh";
         let old = machine.run(process)?.run()?.prints(&[])?;
         let package = machine.copy(&second)?;
         machine.run(&format!("dpkg -i {package}"))?.run()?.prints(&["Setting up mesh"])?;
         let new = machine.run(process)?.run()?.prints(&[])?;
-        ensure!(new.trim() != "0", "no program runs");
-        ensure!(old != new, "the old program runs on");
+        ensure!(new.trim() != "0", "mesh is not running");
+        ensure!(old != new, "the old binary is still running");
         machine.run("mesh status --wait")?.run()?.prints(&["ready"])?;
         let callers = callers.as_ref().context("callers run")?;
         callers.recovered(&kubectl, &node, uptime()?, SOON)?;
@@ -108,9 +108,9 @@ fn a_package_comes_is_upgraded_and_goes_without_a_trace() {
         ensure!(kubectl.prints(pods, "", &[])? == running, "pods were replaced or restarted");
         Ok(())
     });
-    steps.step("removed, pods run on and the data are there", || is_removed(&machine));
-    steps.step("purged, nothing is left", || {
-        // In the machine's own network: what purging removes is there.
+    steps.step("after removal, pods keep running and the data remains", || is_removed(&machine));
+    steps.step("after a purge, nothing is left", || {
+        // Run in the machine's network namespace, which holds what the purge removes.
         let purge = machine.run("DEBIAN_FRONTEND=noninteractive apt-get -qq purge -y mesh")?;
         println!("{}", purge.limit(SOON).run()?.prints(&["removed network"])?);
         let after = traces()?;

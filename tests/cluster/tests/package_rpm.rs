@@ -1,5 +1,5 @@
-//! The life of the RPM package with a database and a root folder of its own: what it needs, its files, and what its scripts ask of
-//! systemd when it comes, is upgraded and goes. Beside `package.rs`, which does all that to a running node.
+//! Tests the RPM package in a private root and database: its dependencies, its files, and the systemd calls of its
+//! scripts on install, upgrade and removal. `package.rs` tests the same with a running node.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -8,24 +8,24 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use cluster::{Ended, Program, Steps, mesh, packager};
 
-/// What Fedora, Red Hat and Docker call what a node cannot do without.
+/// The dependencies, under their Fedora, Red Hat and Docker names.
 const NEEDED: &[&str] =
     &["containerd", "runc", "nftables", "iproute", "ca-certificates", "libc.so.6(GLIBC_2.34)(64bit)", "/bin/sh"];
 
-/// A package that stands for all of those.
+/// The spec of a stub package that provides all of them.
 const STAND_IN: &str = "Name: others\nVersion: 1\nRelease: 1\nSummary: s\nLicense: MIT\nBuildArch: noarch\n";
 
-/// Where Debian's busybox-static lies, new and old.
+/// The paths of Debian's busybox-static, in different releases.
 const BUSYBOX: [&str; 2] = ["/bin/busybox", "/usr/bin/busybox"];
 
-/// Programs that the scripts call, of busybox.
+/// The busybox applets that the scripts call.
 const CALLED: [&str; 6] = ["sh", "rm", "mkdir", "ln", "cp", "echo"];
 
-/// A machine as far as rpm sees one.
+/// A root directory for rpm.
 struct Root(tempfile::TempDir);
 
 impl Root {
-    /// With a shell, and a `systemctl` that writes down what it is asked for.
+    /// Creates a root with a shell and a `systemctl` stub that logs its arguments.
     fn make() -> Result<Self> {
         let root = Self(tempfile::tempdir()?);
         for folder in ["bin", "usr/bin", "run/systemd/system"] {
@@ -49,7 +49,7 @@ impl Root {
         arguments.split(' ').fold(program, Program::arg).arg(package).run()
     }
 
-    /// What systemd was asked for since the last time.
+    /// Returns the `systemctl` calls since the last check.
     fn asked(&self) -> Result<String> {
         let asked = fs::read_to_string(self.path("asked"))?;
         fs::remove_file(self.path("asked"))?;
@@ -57,7 +57,7 @@ impl Root {
     }
 }
 
-/// The package of a release, around a small program in the place of the binary.
+/// Builds the package of a version, with a small stand-in for the binary.
 fn pack(folder: &Path, version: &str) -> Result<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let program = Program::new(&packager()?, "--time 1700000000 --binary /bin/true --version").arg(version);
@@ -77,13 +77,13 @@ fn stand_in(folder: &Path) -> Result<PathBuf> {
 }
 
 #[test]
-fn a_package_for_rpm_comes_is_upgraded_and_goes() {
+fn rpm_installs_upgrades_and_uninstalls() {
     let (folder, root) = (tempfile::tempdir().unwrap(), Root::make().unwrap());
     let [first, second] = ["1.0.0", "1.1.0"].map(|version| pack(folder.path(), version).unwrap());
     let settings = root.path("etc/default/mesh");
     let mut steps = Steps::new();
-    steps.step("it names what is missing", || root.rpm("-i", &first)?.refuses(NEEDED).map(drop));
-    steps.step("it is installed, and starts nothing by itself", || {
+    steps.step("rpm reports missing dependencies", || root.rpm("-i", &first)?.refuses(NEEDED).map(drop));
+    steps.step("the package installs and starts nothing", || {
         root.rpm("-i", &stand_in(folder.path())?)?.prints(&[])?;
         root.rpm("-i", &first)?.prints(&[])?;
         let asked = root.asked()?;
@@ -95,7 +95,7 @@ fn a_package_for_rpm_comes_is_upgraded_and_goes() {
         ensure!(unit.contains("ExecStart=/usr/bin/mesh up"), "{unit}");
         Ok(())
     });
-    steps.step("an upgrade keeps settings, and restarts what runs", || {
+    steps.step("an upgrade keeps settings and restarts running services", || {
         fs::write(&settings, "NODE_FLAGS=--name mine\n")?;
         root.rpm("-U", &second)?.prints(&[])?;
         let asked = root.asked()?;
@@ -103,7 +103,7 @@ fn a_package_for_rpm_comes_is_upgraded_and_goes() {
         ensure!(fs::read_to_string(&settings)?.contains("mine"), "settings were overwritten");
         root.rpm("-q", Path::new("mesh"))?.prints(&["mesh-1.1.0-1"]).map(drop)
     });
-    steps.step("erased, its files are gone and data stay", || {
+    steps.step("after an erase, the files are gone and the data remains", || {
         fs::create_dir_all(root.path("var/lib/mesh"))?;
         root.rpm("-e", Path::new("mesh"))?.prints(&[])?;
         let asked = root.asked()?;
@@ -111,8 +111,8 @@ fn a_package_for_rpm_comes_is_upgraded_and_goes() {
         for gone in ["usr/bin/mesh", "usr/share/doc/mesh", "etc/default/mesh"] {
             ensure!(!root.path(gone).exists(), "{gone} is left");
         }
-        // What its user wrote is kept for him.
-        ensure!(root.path("etc/default/mesh.rpmsave").exists() && root.path("var/lib/mesh").exists(), "data went");
+        // The user's configuration and data are preserved.
+        ensure!(root.path("etc/default/mesh.rpmsave").exists() && root.path("var/lib/mesh").exists(), "data was removed");
         Ok(())
     });
     steps.end();

@@ -1,5 +1,5 @@
-//! Networks break: the minority keeps its pods, Services and names and says what it cannot do, the majority goes on, and
-//! nobody has to heal anything.
+//! Tests network partitions. The minority keeps its pods, Services and DNS and reports what it cannot do. The majority
+//! continues, and recovery is automatic.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -13,29 +13,30 @@ use cluster::{Answer, Connection, Direction, Kubectl, Load, Program, Sandbox, St
 
 const PODS: &str = include_str!("partition/pods.yaml");
 
-/// Where the minority's own pods listen, through Services.
+/// The NodePorts of the Services for the minority's pods.
 const NEAR: u16 = 30112;
 const MORTAL: u16 = 30113;
 
-/// How long writes may stop, and each state may take to come about, on a machine that does much else.
+/// How long writes may stall, or any state may take to appear, on a busy machine.
 const LIMIT: Duration = Duration::from_secs(40);
 
-/// How long one answer may take: a read waits 2 s for a quorum.
+/// The timeout for one response. A read waits 2 s for a quorum.
 const ANSWER_LIMIT: Duration = Duration::from_secs(15);
 
-/// Calls within the minority that are to succeed in a row.
+/// The number of consecutive calls within the minority that must succeed.
 const CALLS: usize = 20;
 
 #[test]
-fn cuts_of_every_kind_stop_only_the_minority_and_heal_by_themselves() {
+fn partitions_affect_only_minority_and_heal() {
     let sandbox = Sandbox::start("partition", 3).unwrap();
-    // It led just now. Where the machine does much else, another may lead at the cut: nothing below minds.
+    // This node was just the leader. On a busy machine another may lead by the time of the cut, which does not matter
+    // below.
     let minority = sandbox.leader("node-1").unwrap();
     let majority = others(&sandbox, &minority);
     let kubectl = sandbox.newest(&majority[0]);
     let mut steps = Steps::new();
     let mut cut_at = 0;
-    steps.step("pods run on the node that will be cut off", || {
+    steps.step("pods run on the node that will be partitioned", || {
         kubectl.prints("apply -f -", &PODS.replace("MINORITY", &minority), &["pod/near created"])?;
         let wait = "wait --for=condition=Ready pods --all --timeout=120s";
         row(wait, &["caller condition met"]).run(&kubectl, "")?;
@@ -44,34 +45,34 @@ fn cuts_of_every_kind_stop_only_the_minority_and_heal_by_themselves() {
         eventually("calls are made", LIMIT, || kubectl.prints("logs caller", "", &["near"])).map(drop)
     });
     let workload = sandbox.work(Load::default()).unwrap();
-    steps.step("it is cut off: the majority goes on", || {
+    steps.step("the node is partitioned: the majority continues", || {
         sandbox.cut(&minority, &majority, Direction::Both)?;
         cut_at = unix_now()?;
         let since = Instant::now();
         println!("    next write after {:.2?}", workload.next_write(since, LIMIT)?);
         Ok(())
     });
-    steps.step("the minority acknowledges no write, and refuses current reads with 503 and Retry-After", || {
+    steps.step("the minority acknowledges no write, and rejects linearizable reads with 503 and Retry-After", || {
         refuses(&sandbox, &minority)
     });
-    steps.step("it serves old data when asked, and says how old", || old_data(&sandbox, &minority));
-    steps.step("its pods, Services and names go on, and a container that ends is started again", || {
+    steps.step("the minority serves stale data on request, and reports its age", || old_data(&sandbox, &minority));
+    steps.step("the minority's pods, Services and DNS keep working, and a crashed container is restarted", || {
         alive(&sandbox, &minority)
     });
-    steps.step("the cut ends: all is well without a hand", || {
+    steps.step("the partition heals: the cluster recovers automatically", || {
         let mended_at = unix_now()?;
         sandbox.mend()?;
         whole(&sandbox, &workload)?;
         calls_succeeded(&kubectl, cut_at..mended_at)
     });
-    let ways = [("hears nobody", Direction::In), ("is not heard", Direction::Out), ("is alone", Direction::Both)];
+    let ways = [("cannot receive", Direction::In), ("cannot send", Direction::Out), ("is isolated", Direction::Both)];
     for (name, direction) in ways {
-        steps.step(&format!("a leader that {name}: another leads, then all is well"), || {
+        steps.step(&format!("a leader that {name}: another node takes over, then the cluster recovers"), || {
             let leader = sandbox.leader("node-1")?;
             cut_and_heal(&sandbox, &workload, &leader, &others(&sandbox, &leader), direction)
         });
     }
-    steps.step("the leader and one follower cut apart, both reach the third: writes go on", || {
+    steps.step("the link between the leader and one follower is cut, and both reach the third node: writes continue", || {
         let leader = sandbox.leader("node-1")?;
         cut_and_heal(&sandbox, &workload, &leader, &others(&sandbox, &leader)[..1], Direction::Both)
     });
@@ -101,27 +102,27 @@ fn cut_and_heal(
     whole(sandbox, workload)
 }
 
-/// Every node is Ready and reads what is newest.
+/// Waits until every node is Ready and serves current data.
 fn whole(sandbox: &Sandbox, workload: &Workload) -> Result<()> {
     let began = Instant::now();
     workload.next_write(began, LIMIT)?;
     for node in sandbox.names() {
-        eventually(&format!("{node} serves and all are ready"), LIMIT * 2, || {
+        eventually(&format!("{node} serves the API and all nodes are ready"), LIMIT * 2, || {
             sandbox.newest(&node).prints("get nodes", "", &["node-3", "!NotReady"]).map(drop)
         })?;
     }
-    println!("    whole after {:.1?}", began.elapsed());
+    println!("    recovered after {:.1?}", began.elapsed());
     Ok(())
 }
 
-/// One request to a node.
+/// Sends one request to a node.
 fn ask(sandbox: &Sandbox, node: &str, method: &str, path: &str, body: &str) -> Result<Answer> {
     let access = sandbox.access(node)?;
     Connection::open(&access, access.server, ANSWER_LIMIT)?.ask(method, path, "application/json", body.as_bytes())
 }
 
-/// Writes and current reads are refused with 503 and Retry-After, once the node knows that it was cut off: a leader that does
-/// not know yet takes a write into its log, and says later that the outcome is unknown (504).
+/// Checks that writes and linearizable reads fail with 503 and Retry-After once the node detects the partition. Until
+/// then, a leader appends a write to its log and later reports an unknown outcome (504).
 fn refuses(sandbox: &Sandbox, minority: &str) -> Result<()> {
     let object = r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"cut-off"}}"#;
     let requests = [
@@ -153,16 +154,16 @@ fn old_data(sandbox: &Sandbox, minority: &str) -> Result<()> {
     Ok(())
 }
 
-/// One request to a port of a node, from this machine.
+/// Sends a request from the host to a node port and checks the response.
 fn answers(sandbox: &Sandbox, node: &str, port: u16, what: &str) -> Result<()> {
     let address = SocketAddr::new(sandbox.access(node)?.server.ip(), port);
-    eventually(&format!("{what} answers"), LIMIT, || {
+    eventually(&format!("{what} responds"), LIMIT, || {
         let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(3))?;
         stream.set_read_timeout(Some(Duration::from_secs(3)))?;
         stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer)?;
-        ensure!(answer.contains(what), "it answered {answer:?}");
+        ensure!(answer.contains(what), "the response was {answer:?}");
         Ok(())
     })
 }
@@ -180,7 +181,7 @@ fn alive(sandbox: &Sandbox, minority: &str) -> Result<()> {
     answers(sandbox, minority, MORTAL, "mortal")
 }
 
-/// Ends the process in `mortal`, as a crash would.
+/// Kills the server process in the pod `mortal`, simulating a crash.
 fn kill_server() -> Result<()> {
     for entry in fs::read_dir("/proc")?.flatten() {
         let line = fs::read(entry.path().join("cmdline")).unwrap_or_default();
@@ -189,21 +190,22 @@ fn kill_server() -> Result<()> {
             return Ok(nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL)?);
         }
     }
-    anyhow::bail!("no server of mortal runs")
+    anyhow::bail!("the server of the pod mortal is not running")
 }
 
 fn unix_now() -> Result<u64> {
     Ok(SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs())
 }
 
-/// The caller in the minority, which calls from its first success on, saw nothing of the cut, and only what crashed was started
-/// again. The majority has taken the minority's pods out of Services: for a moment after the cut the caller may be told so.
+/// Checks that the minority's caller, which starts after its first success, had no failure during the partition, and
+/// that only the crashed pod restarted. The majority removed the minority's pods from Services, so calls may fail
+/// briefly after the partition heals.
 fn calls_succeeded(kubectl: &Kubectl, cut: Range<u64>) -> Result<()> {
     let said = kubectl.prints("logs caller", "", &["near"])?;
     let failed = said.lines().filter_map(|line| line.strip_prefix("failed ")?.parse::<u64>().ok());
     let (within, later): (Vec<u64>, Vec<u64>) = failed.filter(|at| *at >= cut.start).partition(|at| cut.contains(at));
     println!(
-        "    calls that failed: {} in {} s of the cut, {} after it",
+        "    failed calls: {} during the {} s partition, {} after it",
         within.len(),
         cut.end - cut.start,
         later.len()
@@ -213,8 +215,8 @@ fn calls_succeeded(kubectl: &Kubectl, cut: Range<u64>) -> Result<()> {
         let path = format!("get pod {pod} -o 'jsonpath={{.status.containerStatuses[0].restartCount}}'");
         Ok::<u32, anyhow::Error>(kubectl.prints(&path, "", &[])?.trim().parse()?)
     };
-    ensure!((restarts("near")?, restarts("caller")?) == (0, 0), "pods were restarted that did not end");
-    eventually("the restart is told", LIMIT, || {
+    ensure!((restarts("near")?, restarts("caller")?) == (0, 0), "pods that did not crash were restarted");
+    eventually("the restart is reported", LIMIT, || {
         ensure!(restarts("mortal")? >= 1, "none");
         Ok(())
     })

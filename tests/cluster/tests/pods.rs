@@ -1,4 +1,4 @@
-//! Pods on real nodes: what containers see, how they end, and what people see of it through any node.
+//! Tests pods on real nodes: what containers see, how they terminate, and what users see through any node.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/>.
 
 #[path = "pods/alone.rs"]
@@ -21,10 +21,10 @@ const CONFINED: &str = include_str!("pods/confined.yaml");
 const ROUNDS: &str = include_str!("pods/rounds.yaml");
 const SICK: &str = include_str!("pods/sick.yaml");
 
-/// How long a pod may take to get somewhere on a busy machine.
+/// How long a pod may take to reach a state on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// What the containers of `whole` see.
+/// The environment and volumes of the pod `whole`.
 const SEEN: &[Row] = &[
     with("apply -n NS -f -", WHOLE, &["pod/whole created"]),
     row("wait -n NS --for=condition=Ready pod/whole --timeout=90s", &["condition met"]),
@@ -71,7 +71,7 @@ const SEEN: &[Row] = &[
     row("describe -n NS pod whole", &["Successfully assigned NS/whole to node-", "Container started"]),
 ];
 
-/// Containers that begin anew together, with variables from a file that one of them writes.
+/// Containers that restart together, with environment variables from a file that one of them writes.
 const BEGUN_ANEW: &[Row] = &[
     with("apply -n NS -f -", ROUNDS, &["pod/rounds created"]),
     becomes("logs -n NS rounds -c work", &["round 2 none"]),
@@ -86,7 +86,7 @@ const BEGUN_ANEW: &[Row] = &[
     with("delete -n NS --force -f -", ROUNDS, &["deleted"]),
 ];
 
-/// What `kubectl` does with streams.
+/// Logs and exec.
 const STREAMS: &[Row] = &[
     row("logs -n NS whole --all-containers --prefix", &["[pod/whole/main]"]),
     row("logs -n NS whole", &["started in"]),
@@ -98,7 +98,7 @@ const STREAMS: &[Row] = &[
     with("exec -n NS -i whole -c main -- cat", "through and back", &["through and back"]),
 ];
 
-/// A container whose input stays open when the one who writes to it has said all.
+/// A container whose stdin stays open after the client closes its input.
 const LEFT_OPEN: &[Row] = &[
     with(
         "run -n NS left -i --leave-stdin-open --restart=Never --image=mesh.test/busybox:1 -- sh -c 'cat; sleep 600'",
@@ -111,19 +111,19 @@ const LEFT_OPEN: &[Row] = &[
     row("get -n NS pod left", &["1/1", "Running"]),
 ];
 
-/// A profile of the node's own, and where it is below the node's folder.
+/// A Localhost seccomp profile, and its directory under the node's directory.
 const PROFILE: &str =
     r#"{"defaultAction":"SCMP_ACT_ALLOW","syscalls":[{"names":["mkdir","mkdirat"],"action":"SCMP_ACT_ERRNO"}]}"#;
 const PROFILES: &str = "data/seccomp/profiles";
 
-/// What containers may and may not do. Mode 2 is a filter, see `proc(5)`.
+/// Container confinement. Seccomp mode 2 is a filter; see `proc(5)`.
 const KEPT_IN: &[Row] = &[
     with("apply -n NS -f -", CONFINED, &["pod/confined created"]),
     row("wait -n NS --for=condition=Ready pod/confined --timeout=90s", &["condition met"]),
     row("exec -n NS confined -c default -- grep Seccomp: /proc/self/status", &["Seccomp:\t2"]),
     row("exec -n NS confined -c default -- mkdir /made", &[]),
     row("exec -n NS confined -c default -- sh -c 'ls /proc/self/ns | xargs; date; id'", &["mnt", "uid=0(root)"]),
-    // The kernel would say that there is no such folder.
+    // Without seccomp, the error would be that the directory does not exist.
     refuses("exec -n NS confined -c default -- mount -t tmpfs none /none", "", &["permission denied"]),
     row("exec -n NS confined -c unconfined -- grep Seccomp: /proc/self/status", &["Seccomp:\t0"]),
     refuses("exec -n NS confined -c unconfined -- mount -t tmpfs none /none", "", &["No such file or directory"]),
@@ -139,7 +139,7 @@ const KEPT_IN: &[Row] = &[
     with("delete -n NS --force -f -", CONFINED, &["pod \"confined\" force deleted"]),
 ];
 
-/// What is shown of pods that go wrong.
+/// The status and Events of failing pods.
 const SHOWN: &[Row] = &[
     with("apply -n NS -f -", SICK, &["pod/loops created"]),
     becomes("get -n NS pod loops", &["CrashLoopBackOff"]),
@@ -173,7 +173,7 @@ fn run(rows: &[Row], kubectl: &cluster::Kubectl, namespace: &str) -> Result<()> 
 }
 
 #[test]
-fn pods_are_what_their_manifests_say_and_every_node_shows_it() {
+fn pods_match_their_manifests_through_every_node() {
     let sandbox = Sandbox::start("pods", 2).unwrap();
     let (one, two) = (sandbox.newest("node-1"), sandbox.newest("node-2"));
     let mut steps = Steps::new();
@@ -181,25 +181,25 @@ fn pods_are_what_their_manifests_say_and_every_node_shows_it() {
     steps.step("both nodes are ready", || {
         run(&[becomes("get nodes", &["node-1", "node-2", "Ready", "!NotReady"])], &one, "")
     });
-    steps.step("what is set for all nodes is heard", || run(guards::SETTINGS, &one, ""));
-    steps.step("a pod sees what it was promised", || run(SEEN, &one, "a"));
+    steps.step("cluster-wide kubelet settings are applied", || run(guards::SETTINGS, &one, ""));
+    steps.step("a pod sees its environment and volumes", || run(SEEN, &one, "a"));
     for (kubectl, node) in [(&one, "node-1"), (&two, "node-2")] {
         steps.step(&format!("logs and exec through {node}"), || run(STREAMS, kubectl, "a"));
     }
-    steps.step("an attach ends with its input, its container runs on", || run(LEFT_OPEN, &one, "b"));
-    steps.step("containers begin anew together", || run(BEGUN_ANEW, &two, "b"));
-    steps.step("what confines a container is enforced, or its pod does not run", || confined(&sandbox, &two));
-    steps.step("a pod has users of its own", || users::own(&one));
-    steps.step("a node guards itself", || run(guards::GUARDED, &one, "b"));
-    steps.step("pods take what a machine has", || run(machine::TAKEN, &one, "b"));
+    steps.step("an attach ends with its input, and the container keeps running", || run(LEFT_OPEN, &one, "b"));
+    steps.step("all containers restart together", || run(BEGUN_ANEW, &two, "b"));
+    steps.step("security profiles are enforced, or the pod does not run", || confined(&sandbox, &two));
+    steps.step("a pod has a user namespace", || users::own(&one));
+    steps.step("a node enforces sysctl, subPath and disk limits", || run(guards::GUARDED, &one, "b"));
+    steps.step("pods use host ports, devices and CPU", || run(machine::TAKEN, &one, "b"));
     steps.step("logs are collected", || machine::collected(&sandbox));
-    steps.step("a node answers itself, whom it knows", || alone::asked(&sandbox, &one));
-    steps.step("a node runs the pods of its files", || alone::files(&sandbox, &one));
-    steps.step("what goes wrong is shown as Kubernetes shows it", || run(SHOWN, &two, "b"));
-    steps.step("mesh is killed: no container is touched", || survives(&sandbox, &one));
-    steps.step("a pod is deleted with grace", || deleted(&one));
+    steps.step("the kubelet API serves authenticated clients", || alone::asked(&sandbox, &one));
+    steps.step("a node runs static pods", || alone::files(&sandbox, &one));
+    steps.step("failures are reported as Kubernetes reports them", || run(SHOWN, &two, "b"));
+    steps.step("mesh is killed: no container is affected", || survives(&sandbox, &one));
+    steps.step("a pod is deleted gracefully", || deleted(&one));
     steps.step("nothing is left of deleted pods", || cleaned(&sandbox, &one));
-    steps.step("a node that is short of memory makes room", || run(machine::PRESSED, &one, "a"));
+    steps.step("a node under memory pressure evicts pods", || run(machine::PRESSED, &one, "a"));
     steps.end();
 }
 
@@ -212,7 +212,7 @@ fn confined(sandbox: &Sandbox, kubectl: &cluster::Kubectl) -> Result<()> {
     run(KEPT_IN, kubectl, "b")
 }
 
-/// Ids and restart counts of all containers of the pod `whole`.
+/// Returns the IDs and restart counts of the containers of the pod `whole`.
 fn containers(kubectl: &cluster::Kubectl) -> Result<BTreeSet<String>> {
     let path = r#"get -n a pod whole -o 'jsonpath={range .status.containerStatuses[*]}{.containerID} {.restartCount}{"\n"}{end}'"#;
     Ok(kubectl.prints(path, "", &["containerd://"])?.lines().map(Into::into).collect())
@@ -228,15 +228,15 @@ fn survives(sandbox: &Sandbox, kubectl: &cluster::Kubectl) -> Result<()> {
     }
     row("wait -n a --for=condition=Ready pod/whole --timeout=90s", &["condition met"]).run(kubectl, "")?;
     let after = containers(kubectl)?;
-    ensure!(before == after, "containers were {before:?} and are {after:?}");
+    ensure!(before == after, "containers changed from {before:?} to {after:?}");
     row("exec -n a whole -c main -- cat /shared/order", &["one\ntwo\n"]).run(kubectl, "")
 }
 
 fn deleted(kubectl: &cluster::Kubectl) -> Result<()> {
-    // `sleep` as the first process ignores SIGTERM: the whole grace period passes.
+    // As PID 1, `sleep` ignores SIGTERM, so the whole grace period passes.
     let began = std::time::Instant::now();
     row("delete -n a pod whole", &["pod \"whole\" deleted"]).run(kubectl, "")?;
-    ensure!(began.elapsed() >= Duration::from_secs(4), "gone after {:?}", began.elapsed());
+    ensure!(began.elapsed() >= Duration::from_secs(4), "deleted after {:?}", began.elapsed());
     refuses("get -n a pod whole", "", &["pods \"whole\" not found"]).run(kubectl, "")
 }
 
@@ -244,9 +244,9 @@ fn cleaned(sandbox: &Sandbox, kubectl: &cluster::Kubectl) -> Result<()> {
     row("delete -n b pods --all --grace-period=1 --wait=true", &["deleted"]).run(kubectl, "")?;
     for node in sandbox.names() {
         let pods = sandbox.home(&node).join("data/pods");
-        eventually("pods' folders are gone", PATIENCE, || {
+        eventually("the pod directories are removed", PATIENCE, || {
             let left: Vec<_> =
-                std::fs::read_dir(&pods).context("the folder of pods")?.flatten().map(|one| one.path()).collect();
+                std::fs::read_dir(&pods).context("the pods directory")?.flatten().map(|one| one.path()).collect();
             ensure!(left.is_empty(), "{left:?}");
             Ok(())
         })?;

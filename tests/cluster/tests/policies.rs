@@ -1,4 +1,4 @@
-//! NetworkPolicies over three nodes: nine pods that ask each other, under one set of policies after another.
+//! Tests NetworkPolicies with nine pods on three nodes that call each other under a series of policies.
 //! Spec: <https://kubernetes.io/docs/concepts/services-networking/network-policies/>.
 
 #[path = "policies/rows.rs"]
@@ -11,20 +11,22 @@ use anyhow::{Context, Result, ensure};
 use cluster::{Kubectl, Sandbox, Steps, eventually};
 use rows::{ROWS, Rows};
 
-/// Namespaces, and names of the pods in each. A plain `y` is a boolean in YAML 1.1. Each pod has its name as label `pod`, each namespace as label `ns`.
+/// The namespaces and the pod names in each. Pods have the label `pod` and namespaces the label `ns`. An unquoted `y`
+/// is a boolean in YAML 1.1.
 const NAMESPACES: [&str; 3] = ["x", "y", "z"];
 const PODS: [&str; 3] = ["a", "b", "c"];
 
-/// Ports on which each pod serves.
+/// The ports that each pod serves.
 const PORTS: [&str; 2] = ["80", "81"];
 
-/// How long until policies are in force everywhere and a look at them is whole: on a busy machine, an answer may come too late.
+/// How long it may take for policies to be enforced everywhere and for a full probe to succeed. On a busy machine a
+/// response can time out.
 const IN_FORCE: Duration = Duration::from_secs(60);
 
-/// How long a new namespace may take to have its ServiceAccount, which pods need.
+/// How long a new namespace may take to get the ServiceAccount that pods need.
 const PREPARED: Duration = Duration::from_secs(30);
 
-/// A pod that serves, on the node of this number. Its probe comes from that node, whatever policies say.
+/// Returns a server pod on the node with this number. Its probe comes from that node, which policies do not block.
 fn pod(namespace: &str, name: &str, node: usize) -> String {
     format!(
         r#"
@@ -53,17 +55,17 @@ fn start(kubectl: &Kubectl) -> Result<Addresses> {
         objects += &format!(
             "\napiVersion: v1\nkind: Namespace\nmetadata: {{ name: '{namespace}', labels: {{ ns: '{namespace}' }} }}\n---"
         );
-        // Both on one node and on two: each pod of `x` has a pod of `y` and one of `z` beside it.
+        // Cover local and remote traffic: each pod of `x` shares its node with one pod of `y` and one of `z`.
         objects.extend(PODS.iter().enumerate().map(|(column, name)| pod(namespace, name, 1 + (row + column) % 3)));
     }
-    eventually("the pods are taken", PREPARED, || kubectl.prints("apply -f -", &objects, &["pod/c"]))?;
+    eventually("the pods are created", PREPARED, || kubectl.prints("apply -f -", &objects, &["pod/c"]))?;
     kubectl.prints("wait pods -A -l pod --for=condition=Ready --timeout=90s", "", &[])?;
     let path = r#"get pods -A -l pod -o 'jsonpath={range .items[*]}{.metadata.namespace}{.metadata.name} {.status.podIP}{"\n"}{end}'"#;
     let said = kubectl.prints(path, "", &[])?;
     Ok(said.lines().filter_map(|line| line.split_once(' ')).map(|(pod, ip)| (pod.into(), ip.into())).collect())
 }
 
-/// Has a pod ask these addresses at once; returns which answered, as `pod:port`.
+/// Calls these addresses concurrently from a pod, and returns those that responded as `pod:port`.
 fn ask(kubectl: &Kubectl, pod: &str, targets: &[(&String, &String)]) -> Result<Vec<String>> {
     let (namespace, name) = pod.split_at(1);
     let one = |name: &str, ip: &str, port: &str| {
@@ -75,7 +77,7 @@ fn ask(kubectl: &Kubectl, pod: &str, targets: &[(&String, &String)]) -> Result<V
     Ok(said.lines().map(str::to_owned).collect())
 }
 
-/// Who reaches `x/a`, then whom it reaches, on each port.
+/// Returns the pods that can reach `x/a`, then the pods that it can reach, for each port.
 fn around(kubectl: &Kubectl, addresses: &Addresses) -> Result<[String; 4]> {
     let own = addresses.get_key_value("xa").context("x/a has an address")?;
     let others: Vec<_> = addresses.iter().filter(|(name, _)| *name != "xa").collect();
@@ -85,10 +87,10 @@ fn around(kubectl: &Kubectl, addresses: &Addresses) -> Result<[String; 4]> {
         let askers: Vec<_> = askers.collect();
         let mut reached = Vec::new();
         for (name, asker) in askers {
-            let answered = asker.join().map_err(|_| anyhow::anyhow!("asking panicked"))??;
+            let answered = asker.join().map_err(|_| anyhow::anyhow!("a probe thread panicked"))??;
             reached.extend(answered.iter().filter_map(|one| Some(format!("{name}:{}", one.split_once(':')?.1))));
         }
-        let reaches = reaches.join().map_err(|_| anyhow::anyhow!("asking panicked"))??;
+        let reaches = reaches.join().map_err(|_| anyhow::anyhow!("a probe thread panicked"))??;
         anyhow::Ok((reaches, reached))
     })?;
     let on = |answered: &[String], port: &str| {
@@ -108,20 +110,20 @@ fn check(kubectl: &Kubectl, addresses: &Addresses, row: &Rows) -> Result<()> {
         let policy = format!("{head}\nmetadata: {{ name: p{number}, namespace: x }}\nspec: {}", fill(spec));
         kubectl.prints("apply -f -", &policy, &["created"])?;
     }
-    eventually("the policies are in force", IN_FORCE, || {
+    eventually("the policies are enforced", IN_FORCE, || {
         let found = around(kubectl, addresses)?;
         ensure!(found == row.expect, "found {found:?}, expected {:?}", row.expect);
         Ok(())
     })
 }
 
-/// A pod that starts under a policy is not reached for a moment.
+/// Checks that a pod that starts under a deny policy is never reachable, even briefly.
 fn starts_isolated(kubectl: &Kubectl, addresses: &Addresses) -> Result<()> {
     let deny =
         "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: { name: deny, namespace: x }\nspec: {}";
     kubectl.prints("delete networkpolicies --all -n x", "", &[])?;
     kubectl.prints("apply -f -", deny, &["created"])?;
-    // Addresses are given in their order: that of the next pod on node-2 follows the last one.
+    // Addresses are allocated in order, so the next pod on node-2 gets the one after the highest.
     let on_node: Vec<_> = ["xb", "ya", "zc"].iter().filter_map(|pod| addresses.get(*pod)).collect();
     let last = on_node.iter().filter_map(|ip| ip.rsplit('.').next()?.parse::<u8>().ok()).max().context("addresses")?;
     let range = on_node.first().and_then(|ip| ip.rsplit_once('.')).context("an address")?.0;
@@ -135,7 +137,7 @@ fn starts_isolated(kubectl: &Kubectl, addresses: &Addresses) -> Result<()> {
     kubectl.prints("apply -f -", &pod("x", "late", 2), &["created"])?;
     kubectl.prints("wait -n x pod/late --for=condition=Ready --timeout=90s", "", &[])?;
     let ip = kubectl.prints("get -n x pod late -o jsonpath={.status.podIP}", "", &[])?;
-    ensure!(ip == next, "it has {ip}, and {next} was asked");
+    ensure!(ip == next, "the pod has {ip}, but {next} was probed");
     for asker in ["y a", "y b"] {
         let said = kubectl.prints(
             &format!("exec -n {asker} -- sh -c 'touch /tmp/end; cat /tmp/reached 2> /dev/null; true'"),
@@ -147,7 +149,7 @@ fn starts_isolated(kubectl: &Kubectl, addresses: &Addresses) -> Result<()> {
     kubectl.prints("delete -n x pod late --wait=false", "", &[]).map(drop)
 }
 
-/// Names are answered to who may ask for them, by the policy that people write for it.
+/// Checks that the usual DNS egress policy controls access to DNS.
 fn names(kubectl: &Kubectl) -> Result<()> {
     let policy = |name: &str, spec: &str| {
         format!(
@@ -155,7 +157,7 @@ fn names(kubectl: &Kubectl) -> Result<()> {
         )
     };
     let look = |answers: bool| {
-        eventually("names are told as the policy says", IN_FORCE, || {
+        eventually("DNS follows the policy", IN_FORCE, || {
             let said = kubectl.prints(
                 "exec -n x a -- sh -c 'timeout 2 nslookup kubernetes.default.svc.cluster.local; true'",
                 "",
@@ -172,7 +174,7 @@ fn names(kubectl: &Kubectl) -> Result<()> {
     look(true)
 }
 
-/// The kind as its users define it, as far as it matters here.
+/// A minimal ClusterNetworkPolicy CRD.
 const DEFINITION: &str = r#"
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -187,20 +189,20 @@ spec:
     - { name: v1alpha2, served: true, storage: true, schema: { openAPIV3Schema: { type: object, x-kubernetes-preserve-unknown-fields: true } } }
 "#;
 
-/// Administrators' policies come before and after those of `x`, which isolate its pods but for `y`.
+/// Checks that Admin and Baseline policies apply before and after the NetworkPolicy of `x`, which admits only `y`.
 fn administrators(kubectl: &Kubectl, addresses: &Addresses) -> Result<()> {
     let cluster = |name: &str, spec: &str| {
         let subject = "subject: { namespaces: { matchLabels: { ns: x } } }";
         let policy = format!(
             "apiVersion: policy.networking.k8s.io/v1alpha2\nkind: ClusterNetworkPolicy\nmetadata: {{ name: {name} }}\nspec: {{ {subject}, {spec} }}"
         );
-        eventually("the policy is taken", IN_FORCE, || kubectl.prints("apply -f -", &policy, &["clusternetworkpolicy"]))
+        eventually("the policy is created", IN_FORCE, || kubectl.prints("apply -f -", &policy, &["clusternetworkpolicy"]))
     };
     let from = |action: &str, ns: &str| {
         format!("{{ action: {action}, from: [{{ namespaces: {{ matchLabels: {{ ns: {ns} }} }} }}] }}")
     };
     let found = |expect: [&str; 4]| {
-        eventually("the policies are in force", IN_FORCE, || {
+        eventually("the policies are enforced", IN_FORCE, || {
             let found = around(kubectl, addresses)?;
             ensure!(found == expect, "found {found:?}, expected {expect:?}");
             Ok(())
@@ -223,7 +225,7 @@ fn administrators(kubectl: &Kubectl, addresses: &Addresses) -> Result<()> {
 }
 
 #[test]
-fn pods_reach_each_other_as_policies_say() {
+fn network_policies_are_enforced() {
     let sandbox = Sandbox::start("policies", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
     let mut steps = Steps::new();
@@ -237,9 +239,9 @@ fn pods_reach_each_other_as_policies_say() {
         steps.step(row.name, || check(&kubectl, &addresses, row));
     }
     steps.step("a pod is isolated from its start", || starts_isolated(&kubectl, &addresses));
-    steps.step("who may ask kube-dns is told names, and nobody else", || names(&kubectl));
-    steps.step("administrators have the first word and the last", || administrators(&kubectl, &addresses));
-    steps.step("isolated pods are ready all the time: their node reaches them", || {
+    steps.step("only pods that may reach kube-dns can resolve names", || names(&kubectl));
+    steps.step("Admin and Baseline policies apply before and after NetworkPolicies", || administrators(&kubectl, &addresses));
+    steps.step("isolated pods stay ready, because their node can reach them", || {
         let restarted = kubectl.prints("get pods -A -l pod", "", &["1/1"])?;
         ensure!(!restarted.contains("0/1"), "{restarted}");
         Ok(())

@@ -1,5 +1,5 @@
-//! What a released version stored opens whole: its data directory starts, its backup restores, and both hold every object that they held.
-//! See `released/README.md`.
+//! Tests compatibility with data from released versions. Each data directory must start, each backup must restore, and
+//! both must contain all their objects. See `released/README.md`.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -10,14 +10,14 @@ use anyhow::{Context, Result, ensure};
 use cluster::{Kubectl, Launch, Node, Steps, clients, eventually};
 use serde_json::Value;
 
-/// How long the API may take after a start on a busy machine.
+/// How long the API may take to serve after a start on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Where an object's content is, by kind.
+/// The fields that hold an object's content, depending on its kind.
 const CONTENTS: [&str; 3] = ["spec", "data", "rules"];
 
 #[test]
-fn what_a_released_version_stored_opens_whole() {
+fn reads_data_of_released_versions() {
     let mut steps = Steps::new();
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released");
     let folders = std::fs::read_dir(released).unwrap().map(|entry| entry.unwrap().path());
@@ -44,14 +44,14 @@ fn backup(folder: &Path, root: &Path) -> Result<()> {
     let verify = cluster::Program::new(cluster::mesh(), "backup verify -o json").arg(&file);
     let told: Value = serde_json::from_str(&verify.run()?.prints(&[])?)?;
     ensure!(told["objects"].as_u64() >= Some(listed(folder, root)?.len() as u64), "{told:#}");
-    node.command("restore --name restored").arg(&file).run()?.prints(&["is the only member of its cluster now"])?;
+    node.command("restore --name restored").arg(&file).run()?.prints(&["is now the only member of its cluster"])?;
     holds_all(folder, root, node)
 }
 
-/// Starts the node and looks for every object that is listed.
+/// Starts the node and checks that every listed object exists.
 fn holds_all(folder: &Path, root: &Path, mut node: Node) -> Result<()> {
     let said = node.start(Launch::Up)?;
-    ensure!(said.contains("goes on in its cluster"), "{said}");
+    ensure!(said.contains("restarted as a member"), "{said}");
     node.ready()?;
     let config = root.join(format!("{}.kubeconfig", node.name));
     let text =
@@ -72,17 +72,17 @@ fn holds_all(folder: &Path, root: &Path, mut node: Node) -> Result<()> {
     node.stop()
 }
 
-/// What became of an object, where it is not as it was.
+/// Describes how an object differs from its recorded state, if it does.
 fn broken(object: &Value, found: &[Value]) -> Option<String> {
     let label = format!("{} {}/{}", object["kind"], object["namespace"], object["name"]);
     let Some(now) = found.iter().find(|now| now["metadata"]["uid"] == object["uid"]) else {
-        return Some(format!("{label} is lost"));
+        return Some(format!("{label} is missing"));
     };
     let content = CONTENTS.iter().map(|field| &now[field]).find(|content| !content.is_null()).unwrap_or(&Value::Null);
     (!within(&object["content"], content)).then(|| format!("{label} was {}, is {content}", object["content"]))
 }
 
-/// Whether all of the old is in the new, which may have more fields.
+/// Returns whether `new` contains everything in `old`. It may have more fields.
 fn within(old: &Value, new: &Value) -> bool {
     match (old, new) {
         (Value::Object(old), Value::Object(new)) => {
@@ -95,14 +95,14 @@ fn within(old: &Value, new: &Value) -> bool {
     }
 }
 
-/// What the folder promises.
+/// Returns the objects that the fixture must contain.
 fn listed(folder: &Path, root: &Path) -> Result<Vec<Value>> {
     let path = unpack(&folder.join("objects.json.xz"), root)?;
     Ok(serde_json::from_slice(&std::fs::read(path)?)?)
 }
 
 fn unpack(file: &Path, into: &Path) -> Result<PathBuf> {
-    let to = into.join(file.file_stem().context("it has no name")?);
+    let to = into.join(file.file_stem().context("the file has no name")?);
     let unpacked = Command::new("xz").arg("-dc").arg(file).stdout(File::create(&to)?).status()?;
     ensure!(unpacked.success(), "xz could not unpack {}", file.display());
     Ok(to)

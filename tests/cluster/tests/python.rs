@@ -1,4 +1,5 @@
-//! The Python client, as others write against it: the steps of `python/client.py`, with pods. What only kubectl shows is elsewhere.
+//! Runs `python/client.py` with the Python client against a cluster with pods. kubectl-specific behavior is tested
+//! elsewhere.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,10 +7,10 @@ use std::time::Duration;
 
 use cluster::{BUSYBOX, Program, Sandbox};
 
-/// What all steps together may take on a busy machine; a quiet one needs ten seconds.
+/// The timeout for all steps on a busy machine. An idle one needs ten seconds.
 const LIMIT: Duration = Duration::from_secs(180);
 
-/// Where `cargo xtask test` puts the client: it is not for the machine's own Python.
+/// Returns where `cargo xtask test` installs the client, apart from the system's Python packages.
 fn packages() -> PathBuf {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/tools/python");
     assert!(folder.join("kubernetes").is_dir(), "no Python client in {}; run `cargo xtask test`", folder.display());

@@ -1,4 +1,5 @@
-//! Deny by default: <https://kubernetes.io/docs/reference/access-authn-authz/rbac/>.
+//! Tests that authorization denies by default.
+//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/rbac/>.
 
 use std::path::PathBuf;
 
@@ -9,24 +10,24 @@ use cluster::{Cluster, Kubectl, Steps, anonymous, clients, eventually};
 const SPREAD: std::time::Duration = std::time::Duration::from_secs(10);
 
 #[test]
-fn nobody_may_do_what_no_role_allows() {
+fn denies_what_no_role_allows() {
     let cluster = Cluster::start(3).unwrap();
     let admin = cluster.newest(0);
     let mut steps = Steps::new();
-    steps.step("anonymous sees health and version, nothing else", || nobody(&cluster));
-    steps.step("a token that nobody signed is refused", || {
+    steps.step("anonymous clients can read only health and version", || nobody(&cluster));
+    steps.step("an unsigned token is rejected", || {
         let forged = user(&cluster, 0, "forged", "eyJhbGciOiJub25lIn0.eyJzdWIiOiJzeXN0ZW06YWRtaW4ifQ.")?;
         forged.refuses("get namespaces", "", &["You must be logged in"]).map(drop)
     });
-    steps.step("a ServiceAccount may do nothing until a RoleBinding lets it", || service_account(&cluster, &admin));
-    steps.step("a namespaced role reaches into no other namespace", || other_namespace(&cluster));
-    steps.step("who has a role cannot give more than it", || no_escalation(&cluster, &admin));
-    steps.step("a token ends with its ServiceAccount", || token_ends(&cluster, &admin));
-    steps.step("a node may not read what belongs to no pod of its own", || impersonation(&admin));
+    steps.step("a ServiceAccount has no permissions until a RoleBinding grants them", || service_account(&cluster, &admin));
+    steps.step("a Role does not apply in other namespaces", || other_namespace(&cluster));
+    steps.step("users cannot grant permissions that they do not hold", || no_escalation(&cluster, &admin));
+    steps.step("a token is invalidated with its ServiceAccount", || token_ends(&cluster, &admin));
+    steps.step("a node cannot read objects unrelated to its pods", || impersonation(&admin));
     steps.end();
 }
 
-/// What nobody may do without credentials.
+/// Requests that anonymous clients must not be able to make.
 const FORBIDDEN: [(&str, &str); 8] = [
     ("GET", "/"),
     ("GET", "/api"),
@@ -38,7 +39,7 @@ const FORBIDDEN: [(&str, &str); 8] = [
     ("DELETE", "/api/v1/namespaces/default"),
 ];
 
-/// A kubectl with this token instead of the administrator's certificate.
+/// Returns a kubectl that uses this token instead of the administrator's certificate.
 fn user(cluster: &Cluster, node: usize, name: &str, token: &str) -> Result<Kubectl> {
     let admin = std::fs::read_to_string(cluster.kubeconfig(&cluster.nodes[node]))?;
     let kept = admin.lines().filter(|line| !line.contains("client-"));
@@ -88,7 +89,7 @@ fn service_account(cluster: &Cluster, admin: &Kubectl) -> Result<()> {
     admin.prints("delete rolebinding robot -n rbac", "", &["deleted"])?;
     for robot in &robots {
         let refused = || robot.refuses("get configmaps -n rbac", "", &["Forbidden"]);
-        eventually("the role is taken back", SPREAD, refused)?;
+        eventually("the permission is revoked", SPREAD, refused)?;
     }
     Ok(())
 }
@@ -129,11 +130,11 @@ fn token_ends(cluster: &Cluster, admin: &Kubectl) -> Result<()> {
     brief.prints("auth whoami", "", &["brief"])?;
     admin.prints("delete serviceaccount brief -n rbac", "", &["deleted"])?;
     admin.prints("create serviceaccount brief -n rbac", "", &["created"])?;
-    eventually("the end of the token", SPREAD, || brief.refuses("auth whoami", "", &["nauthorized"]))?;
+    eventually("the token is invalidated", SPREAD, || brief.refuses("auth whoami", "", &["nauthorized"]))?;
     Ok(())
 }
 
-/// Only who may impersonate can; a node's user is bound by the node authorizer.
+/// Checks that impersonated users are authorized as themselves, and that the node authorizer restricts a node's user.
 fn impersonation(admin: &Kubectl) -> Result<()> {
     let node = "--as=system:node:n1 --as-group=system:nodes";
     admin.refuses(&format!("get secrets -A {node}"), "", &["Forbidden", "system:node:n1"])?;

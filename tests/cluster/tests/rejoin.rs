@@ -1,5 +1,5 @@
-//! A machine whose disk was wiped comes back under its name as a new member. The old one must be dead or removed first;
-//! its vote, Node object and pods are taken over.
+//! Tests that a machine with a wiped disk rejoins under its old name as a new member. The old member must be dead or
+//! removed first. The new one takes over its vote, Node object and pods.
 
 use std::path::Path;
 use std::process::Child;
@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use cluster::{Program, Sandbox, Steps, becomes, eventually, mesh, named};
 use serde_json::Value;
 
-/// A pod of the machine that is wiped.
+/// A pod on the machine that is wiped.
 const POD: &str = r#"{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "fixed"}, "spec": {
     "nodeName": "node-3", "terminationGracePeriodSeconds": 1, "tolerations": [{"operator": "Exists"}],
     "containers": [{"name": "c", "image": "mesh.test/busybox:1", "command": ["sh", "-c", "httpd -f -p 8080 -h /tmp"]}]}}"#;
@@ -17,17 +17,17 @@ const POD: &str = r#"{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "f
 /// The machine that is wiped.
 const WIPED: &str = "node-3";
 
-/// What a second node on one machine needs.
+/// The flags for a second node on the same machine.
 const BESIDE: &str = "--no-pods --listen 0.0.0.0:17443 --api-listen 0.0.0.0:16443";
 
-/// Who is asked.
+/// The node that the test queries.
 const ASKED: &str = "node-1";
 
-/// How long anything here may take on a busy machine.
+/// The general timeout, for a busy machine.
 const LIMIT: Duration = Duration::from_secs(90);
 
 #[test]
-fn a_wiped_machine_takes_its_name_over_once_its_former_self_is_dead() {
+fn wiped_machine_replaces_its_dead_member() {
     let sandbox = Sandbox::start("rejoin", 3).unwrap();
     let kubectl = sandbox.newest(ASKED);
     let line = sandbox.on(ASKED, "token create").run().unwrap().prints(&["mesh join"]).unwrap();
@@ -37,7 +37,7 @@ fn a_wiped_machine_takes_its_name_over_once_its_former_self_is_dead() {
         kubectl.prints("apply -f -", POD, &["pod/fixed created"])?;
         becomes("get pod fixed", &["Running"]).run(&kubectl, "")
     });
-    steps.step("nobody takes the name of a member that is alive", || {
+    steps.step("the name of a live member cannot be taken", || {
         let elsewhere = sandbox.root().join("elsewhere");
         let join = |more: &str| join(&sandbox, &line, &elsewhere, &format!("{BESIDE} {more}")).run();
         join("")?.refuses(&["node-3", "--replace"])?;
@@ -46,26 +46,26 @@ fn a_wiped_machine_takes_its_name_over_once_its_former_self_is_dead() {
         Ok(())
     });
     let mut joined = None;
-    steps.step("its disk is wiped, and it joins as a new member of the same name", || {
+    steps.step("the machine's disk is wiped, and it joins as a new member with the same name", || {
         sandbox.dev(&format!("kill {WIPED} --only mesh"))?;
         joined = Some(Running(start(&sandbox, &line, &sandbox.home(WIPED).join("wiped"))?));
         eventually("a new id", LIMIT, || {
-            ensure!(id(&sandbox)? != before, "the member is the former one");
+            ensure!(id(&sandbox)? != before, "the member still has the old ID");
             Ok(())
         })
     });
-    steps.step("three vote again", || {
+    steps.step("there are three voters again", || {
         eventually("three voters", LIMIT, || {
             let voters = named(&told(&sandbox)?, "voter");
             ensure!(voters == sandbox.names(), "voters are {voters:?}");
             Ok(())
         })
     });
-    steps.step("the Node object is the new member's, and is ready", || {
+    steps.step("the Node object belongs to the new member and is ready", || {
         let new = id(&sandbox)?;
         eventually("the Node", LIMIT, || {
             let node: Value = serde_json::from_str(&kubectl.prints(&format!("get node {WIPED} -o json"), "", &[])?)?;
-            ensure!(node["metadata"]["annotations"]["mesh.dev/node-id"] == new.as_str(), "it is another's");
+            ensure!(node["metadata"]["annotations"]["mesh.dev/node-id"] == new.as_str(), "the Node belongs to another member");
             kubectl.prints(&format!("get node {WIPED}"), "", &[" Ready"]).map(drop)
         })
     });
@@ -74,12 +74,12 @@ fn a_wiped_machine_takes_its_name_over_once_its_former_self_is_dead() {
     steps.end();
 }
 
-/// The process of the node that joined anew; the sandbox ends what it started.
+/// The process of the rejoined node. The sandbox stops the processes that it starts.
 struct Running(Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It may have ended already.
+        // It may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -89,15 +89,15 @@ fn told(sandbox: &Sandbox) -> Result<Value> {
     Ok(serde_json::from_str(&sandbox.on(ASKED, "status -o json").run()?.prints(&[])?)?)
 }
 
-/// Id of the member that has the name.
+/// Returns the ID of the member that has the name.
 fn id(sandbox: &Sandbox) -> Result<String> {
     let status = told(sandbox)?;
     let members = status["members"].as_array().context("members are listed")?;
-    let found = members.iter().find(|member| member["name"] == WIPED).context("nobody has the name")?;
-    Ok(found["id"].as_str().context("it has an id")?.to_owned())
+    let found = members.iter().find(|member| member["name"] == WIPED).context("no member has the name")?;
+    Ok(found["id"].as_str().context("the member has an ID")?.to_owned())
 }
 
-/// `mesh join` in the machine's network.
+/// Returns a `mesh join` command that runs in the machine's network namespace.
 fn join(sandbox: &Sandbox, line: &str, data: &Path, more: &str) -> Program {
     let (mesh, data) = (mesh().display(), data.display());
     let network = format!("--net=/run/netns/mesh-{}-{WIPED}", sandbox.name);

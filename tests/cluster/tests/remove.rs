@@ -1,5 +1,5 @@
-//! `mesh remove`: a machine is gone for good and somebody says so. Its vote, Node object and pods go; when it boots again
-//! it is told, and disturbs nobody.
+//! Tests `mesh remove` on a permanently dead machine. Its vote, Node object and pods are removed. If it boots again, it
+//! learns of its removal and disrupts nothing.
 
 use std::time::Duration;
 
@@ -12,26 +12,26 @@ const PODS: &str = include_str!("remove/pods.yaml");
 /// The machine that dies.
 const DEAD: &str = "node-3";
 
-/// Who is asked.
+/// The node that the test queries.
 const ASKED: &str = "node-1";
 
-/// How long anything here may take on a busy machine: pods of a node that is gone wait for 40 s.
+/// The general timeout, for a busy machine. The pods of a deleted node wait 40 s.
 const LIMIT: Duration = Duration::from_secs(120);
 
 #[test]
-fn a_dead_machine_is_removed_and_disturbs_nobody_when_it_boots_again() {
+fn removed_machine_cannot_disrupt_after_reboot() {
     let sandbox = Sandbox::start("remove", 3).unwrap();
     let kubectl = sandbox.newest(ASKED);
     let others: Vec<String> = sandbox.names().into_iter().filter(|name| name != DEAD).collect();
     let workload = sandbox.work_at(&others, Load::default()).unwrap();
     let mut steps = Steps::new();
-    steps.step("pods run, also on the machine that is to die", || {
+    steps.step("pods run, including on the machine that will die", || {
         kubectl.prints("apply -f -", PODS, &["deployment.apps/web created", "pod/fixed created"])?;
         becomes("get pod fixed", &["Running"]).run(&kubectl, "")?;
         row("rollout status deployment/web --timeout=120s", &["successfully rolled out"]).run(&kubectl, "")
     });
-    steps.step("who is unknown, alive or the node itself is not removed, and it is said why", || refusals(&sandbox));
-    steps.step("the machine loses power and is removed: two members are left, of which one votes", || {
+    steps.step("removing an unknown, live or local member fails with the reason", || refusals(&sandbox));
+    steps.step("the machine loses power and is removed: two members remain, one of them a voter", || {
         sandbox.dev(&format!("kill {DEAD}"))?;
         eventually("the removal", LIMIT, || {
             sandbox.on(ASKED, &format!("remove {DEAD}")).run()?.prints(&["node node-3", "is removed"])
@@ -40,12 +40,12 @@ fn a_dead_machine_is_removed_and_disturbs_nobody_when_it_boots_again() {
     });
     let before = told(&sandbox, ASKED).unwrap_or_default();
     steps.step("its Node object is gone", || becomes("get nodes", &["node-1", "node-2", "!node-3"]).run(&kubectl, ""));
-    steps.step("when it boots again it is told that it was removed, and ends", || {
-        // It waits until the node is ready, as this one will not be.
+    steps.step("when the machine boots again, it learns of its removal and exits", || {
+        // Spawn it, because the command waits for readiness, which this node never reaches.
         let mut start = Program::new(mesh(), &format!("dev start {DEAD} --name {}", sandbox.name)).spawn()?;
-        let told = eventually("the word of its removal", LIMIT, || {
+        let told = eventually("the node logs its removal", LIMIT, || {
             let log = std::fs::read_to_string(sandbox.home(DEAD).join("mesh.log"))?;
-            ensure!(log.contains("was removed from its cluster for ever"), "its log does not tell");
+            ensure!(log.contains("was removed from this cluster permanently"), "the log does not mention the removal");
             Ok(())
         });
         start.kill()?;
@@ -53,7 +53,7 @@ fn a_dead_machine_is_removed_and_disturbs_nobody_when_it_boots_again() {
         told
     });
     steps.step("its return changed nothing", || undisturbed(&sandbox, &kubectl, &before));
-    steps.step("its pods are gone, and what can run elsewhere does", || {
+    steps.step("its pods are deleted, and replaced elsewhere where possible", || {
         row("rollout status deployment/web --timeout=120s", &["successfully rolled out"]).run(&kubectl, "")?;
         eventually("its pods are gone", LIMIT, || kubectl.prints("get pods -o wide", "", &["web-", "!node-3"]))?;
         Ok(())
@@ -81,9 +81,9 @@ fn told(sandbox: &Sandbox, node: &str) -> Result<Value> {
     Ok(serde_json::from_str(&sandbox.on(node, "status -o json").run()?.prints(&[])?)?)
 }
 
-/// A node comes to know two members, one voter and a leader.
+/// Waits until a node reports two members, one voter and a leader.
 fn forgotten(sandbox: &Sandbox, node: &str) -> Result<()> {
-    eventually(&format!("{node} knows it"), LIMIT, || {
+    eventually(&format!("{node} observes the removal"), LIMIT, || {
         let status = told(sandbox, node)?;
         let members = status["members"].as_array().map_or(0, Vec::len);
         let voters = named(&status, "voter");
@@ -93,16 +93,16 @@ fn forgotten(sandbox: &Sandbox, node: &str) -> Result<()> {
     })
 }
 
-/// Leader, term, members and nodes are as they were.
+/// Checks that the leader, term, members and nodes are unchanged.
 fn undisturbed(sandbox: &Sandbox, kubectl: &Kubectl, before: &Value) -> Result<()> {
     let after = told(sandbox, ASKED)?;
     for what in ["leader", "term"] {
-        ensure!(before[what] == after[what], "{what} was {} and is {}", before[what], after[what]);
+        ensure!(before[what] == after[what], "{what} changed from {} to {}", before[what], after[what]);
     }
     let ids = |status: &Value| -> Vec<Value> {
         status["members"].as_array().into_iter().flatten().map(|member| member["id"].clone()).collect()
     };
-    ensure!(ids(before) == ids(&after), "members were {:?} and are {:?}", ids(before), ids(&after));
+    ensure!(ids(before) == ids(&after), "members changed from {:?} to {:?}", ids(before), ids(&after));
     ensure!(named(before, "voter") == named(&after, "voter"), "the quorum changed");
     kubectl.prints("get nodes", "", &["node-1", "node-2", "!node-3"]).map(drop)
 }

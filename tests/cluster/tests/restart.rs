@@ -1,6 +1,8 @@
-//! Everything off, everything on: all machines lose power at once and come back in another order, then once more with one of
-//! the disks gone. Nobody helps but who starts them. Leaves out a rest of a year, since the clock is the host's:
-//! that members do not mind is tested in `net`, and that API servers' certificates are renewed in `actors`.
+//! Tests a full power loss. All machines go down at once and start in a different order, then again with one disk lost.
+//! No manual step is needed besides starting them.
+//!
+//! A year of downtime cannot be tested here, because nodes use the host's clock. `net` tests that members tolerate it,
+//! and `actors` tests the renewal of API server certificates.
 
 use std::net::TcpStream;
 use std::time::Duration;
@@ -11,51 +13,51 @@ use serde_json::Value;
 
 const WEB: &str = include_str!("heal_node/web.yaml");
 
-/// Asks the Service once from a pod; its name is that of a Service, so DNS answers too.
+/// Calls the Service by name from a pod, which also tests DNS.
 const ASK: &str = r#"exec asker -- timeout 3 wget -qO- http://web.default.svc.cluster.local/"#;
 
-/// Who asks: on the machine that comes up last, and there again after each start.
+/// The client pod. It is pinned to the machine that starts last.
 const ASKER: &str = r#"{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "asker"}, "spec": {
     "nodeName": "node-1", "terminationGracePeriodSeconds": 1, "tolerations": [{"operator": "Exists"}],
     "containers": [{"name": "c", "image": "mesh.test/busybox:1", "command": ["sh", "-c", "exec sleep 100000"]}]}}"#;
 
-/// Whose disk is lost.
+/// The node whose disk is lost.
 const WIPED: &str = "node-2";
 
-/// Who is asked.
+/// The node that the test queries.
 const ASKED: &str = "node-1";
 
-/// How long anything here may take on a busy machine.
+/// The general timeout, for a busy machine.
 const LIMIT: Duration = Duration::from_secs(90);
 
 #[test]
-fn a_cluster_without_power_comes_back_by_itself_also_with_a_disk_lost() {
+fn cluster_recovers_from_power_loss_and_lost_disk() {
     let sandbox = Sandbox::start("restart", 3).unwrap();
     let kubectl = sandbox.newest(ASKED);
     let mut steps = Steps::new();
     let mut made = String::new();
-    steps.step("servers run behind a Service, and a pod asks them", || {
+    steps.step("servers run behind a Service, and a pod calls them", || {
         kubectl.prints("apply -f -", WEB, &["deployment.apps/web created"])?;
         kubectl.prints("apply -f -", ASKER, &["pod/asker created"])?;
         row("rollout status deployment/web --timeout=120s", &["successfully rolled out"]).run(&kubectl, "")?;
         made = kubectl.prints("create configmap acknowledged -o jsonpath={.metadata.uid}", "", &["-"])?;
         serves(&kubectl)
     });
-    steps.step("all machines lose power, and start in another order", || {
+    steps.step("all machines lose power and start in a different order", || {
         off(&sandbox)?;
         ["node-3", "node-2", "node-1"].iter().try_for_each(|node| sandbox.dev(&format!("start {node}")).map(drop))
     });
-    steps.step("what was acknowledged is there; pods, Service and DNS work again", || {
+    steps.step("acknowledged writes survive; pods, the Service and DNS work again", || {
         back(&sandbox, &kubectl, &["node-1", "node-2", "node-3"], &made)?;
         eventually("the Deployment", LIMIT, || kubectl.prints("get deployment web", "", &["3/3"]).map(drop))
     });
-    steps.step("all lose power again, and one its disk; two of them go on", || {
+    steps.step("all machines lose power again and one loses its disk; the other two continue", || {
         off(&sandbox)?;
         std::fs::remove_dir_all(sandbox.home(WIPED).join("data"))?;
         ["node-1", "node-3"].iter().try_for_each(|node| sandbox.dev(&format!("start {node}")).map(drop))?;
         back(&sandbox, &kubectl, &["node-1", "node-3"], &made)
     });
-    steps.step("the third comes back with an empty disk, once its former self is removed, and votes", || {
+    steps.step("after its old member is removed, the third rejoins with an empty disk and votes", || {
         sandbox.on(ASKED, &format!("remove {WIPED}")).run()?.prints(&[WIPED])?;
         sandbox.dev("up --nodes 3")?;
         eventually("three voters", LIMIT, || {
@@ -67,12 +69,12 @@ fn a_cluster_without_power_comes_back_by_itself_also_with_a_disk_lost() {
     steps.end();
 }
 
-/// Cuts the power of all machines.
+/// Powers off all machines.
 fn off(sandbox: &Sandbox) -> Result<()> {
     sandbox.names().iter().try_for_each(|node| sandbox.dev(&format!("kill {node}")).map(drop))
 }
 
-/// Waits until these nodes are ready and everything works that did before.
+/// Waits until these nodes are ready and the data and Service are back.
 fn back(sandbox: &Sandbox, kubectl: &Kubectl, nodes: &[&str], made: &str) -> Result<()> {
     for node in nodes {
         eventually(&format!("{node} is ready"), LIMIT, || {
@@ -85,16 +87,16 @@ fn back(sandbox: &Sandbox, kubectl: &Kubectl, nodes: &[&str], made: &str) -> Res
 }
 
 fn serves(kubectl: &Kubectl) -> Result<()> {
-    eventually("the Service", LIMIT, || kubectl.prints(ASK, "", &["web-"]).map(drop))
+    eventually("the Service responds", LIMIT, || kubectl.prints(ASK, "", &["web-"]).map(drop))
 }
 
 fn told(sandbox: &Sandbox) -> Result<Value> {
     Ok(serde_json::from_str(&sandbox.on(ASKED, "status -o json").run()?.prints(&[])?)?)
 }
 
-/// The only voter has nobody who could answer for it: its clients wait.
+/// No other node can serve for the only voter, so its clients must wait.
 #[test]
-fn clients_of_a_node_alone_wait_while_it_restarts() {
+fn clients_wait_while_single_node_restarts() {
     let sandbox = Sandbox::start("alone", 1).unwrap();
     let mut steps = Steps::new();
     steps.step("no request fails", || {
@@ -103,11 +105,11 @@ fn clients_of_a_node_alone_wait_while_it_restarts() {
         let answered = clients.answered();
         restarted.and(answered)
     });
-    steps.step("once it is down for good its port is closed", || {
+    steps.step("after a permanent stop, the port is closed", || {
         let server = sandbox.access(ASKED)?.server;
-        ensure!(TcpStream::connect(server).is_ok(), "it is up");
+        ensure!(TcpStream::connect(server).is_ok(), "the node is still up");
         sandbox.on(ASKED, "down").run()?.prints(&["down"])?;
-        ensure!(TcpStream::connect(server).is_err(), "it is down, and listens");
+        ensure!(TcpStream::connect(server).is_err(), "the node is down but its port is open");
         Ok(())
     });
     steps.end();

@@ -1,8 +1,9 @@
-//! Nodes with other runtimes than runc, and nodes of a cloud whose controller looks after them. Spec:
-//! <https://kubernetes.io/docs/concepts/containers/runtime-class/>, <https://kubernetes.io/docs/tasks/administer-cluster/running-cloud-controller/>.
+//! Tests runtimes other than runc, and nodes managed by a cloud controller.
+//! Spec: <https://kubernetes.io/docs/concepts/containers/runtime-class/>,
+//! <https://kubernetes.io/docs/tasks/administer-cluster/running-cloud-controller/>.
 //!
-//! runc's own shim, installed under another name, stands for those that want a container for the sandbox, as gVisor's and Kata's do. The
-//! cloud's controller is this test.
+//! runc's shim, installed under another name, stands in for runtimes that need a sandbox container, such as gVisor and
+//! Kata. The test itself acts as the cloud controller.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -27,7 +28,7 @@ const RUNS: &[Row] = &[
     row("get node node-1 -o jsonpath={.status.runtimeHandlers[*].name}", &["boxed", "runc"]),
 ];
 
-/// After the node's process was killed and started.
+/// Checks after the node's process was killed and restarted.
 const GOES_ON: &[Row] = &[
     row("get pod boxed", &["2/2"]),
     row("exec boxed -c web -- touch /shared/end", &[]),
@@ -47,7 +48,7 @@ metadata: { name: ours }
 spec: { type: LoadBalancer, loadBalancerClass: mesh.dev/load-balancer, ports: [{ port: 81 }] }
 "#;
 
-/// What a cloud-controller-manager does with a node and a Service.
+/// What a cloud-controller-manager does to a node and a Service.
 const CLOUD: &[Row] = &[
     becomes(
         "get node node-1 -o jsonpath={.spec.taints[*].key}{.spec.providerID}",
@@ -71,9 +72,9 @@ const CLOUD: &[Row] = &[
     row("get node node-1 -o jsonpath={.metadata.labels}", &[r#""topology.kubernetes.io/zone":"eu-1""#]),
 ];
 
-/// A program that is `mesh` with one more shim in its search path.
+/// Creates a `mesh` wrapper with an extra shim in its `PATH`.
 fn with_shim(folder: &Path) -> Result<PathBuf> {
-    let path = std::env::var_os("PATH").context("a search path")?;
+    let path = std::env::var_os("PATH").context("PATH is set")?;
     let shim = std::env::split_paths(&path).map(|one| one.join("containerd-shim-runc-v2")).find(|one| one.exists());
     symlink(shim.context("containerd is installed")?, folder.join("containerd-shim-boxed-v1"))?;
     let program = folder.join("mesh");
@@ -88,16 +89,16 @@ fn all(kubectl: &Kubectl, rows: &[Row]) -> Result<()> {
 }
 
 #[test]
-fn nodes_have_runtimes_and_clouds_of_others() {
+fn supports_other_runtimes_and_cloud_controllers() {
     let folder = tempfile::tempdir().unwrap();
     let program = with_shim(folder.path()).unwrap();
     let sandbox = Sandbox::start_with(&program, "runtimes", 1).unwrap();
     let kubectl = sandbox.newest("node-1");
     let mut steps = Steps::new();
-    steps.step("a pod runs by a shim that was installed, and one without its shim tells what to install", || {
+    steps.step("a pod runs with an installed shim, and one without its shim reports what to install", || {
         all(&kubectl, RUNS)
     });
-    steps.step("it goes on while its node's process starts anew, now in a cloud", || {
+    steps.step("the pod keeps running while its node restarts with a cloud provider", || {
         let config = sandbox.home("node-1").with_file_name("config.yaml");
         let address = sandbox.address("node-1")?;
         fs::write(config, format!("cloudProvider: external\nproviderId: test://1\nadvertise: [{address}]\n"))?;
@@ -105,7 +106,7 @@ fn nodes_have_runtimes_and_clouds_of_others() {
         sandbox.dev("start node-1")?;
         all(&kubectl, GOES_ON)
     });
-    steps.step("a new node is left to its cloud's controller, and so are load balancers", || {
+    steps.step("a new node and load balancers are left to the cloud controller", || {
         kubectl.prints("delete node node-1", "", &["deleted"])?;
         all(&kubectl, CLOUD)
     });

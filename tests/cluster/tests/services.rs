@@ -1,4 +1,4 @@
-//! Services across nodes: addresses, names and ports lead to pods from everywhere, also after a node died.
+//! Tests that Service addresses, DNS names and ports reach pods from every node, including after a node dies.
 //! Spec: <https://kubernetes.io/docs/concepts/services-networking/service/>,
 //! <https://github.com/kubernetes/dns/blob/master/docs/specification.md>.
 
@@ -12,13 +12,13 @@ use cluster::{Kubectl, Row, Sandbox, Steps, becomes, eventually, row, with};
 
 const WEB: &str = include_str!("services/web.yaml");
 
-/// Calls made in a row: one in 30,000 such rows misses one of three servers.
+/// The number of calls per round. A round rarely misses one of the three servers.
 const CALLS: usize = 24;
 
-/// How long one call may take.
+/// The timeout for one call.
 const CALL_LIMIT: Duration = Duration::from_secs(3);
 
-/// How long until no call fails any more after a node died: 2 s of silence, and what a busy machine adds.
+/// How long calls may fail after a node dies: 2 s for failure detection plus slack for a busy machine.
 const WITHDRAWN: Duration = Duration::from_secs(20);
 
 const START: &[Row] = &[
@@ -35,7 +35,7 @@ const START: &[Row] = &[
     row("get -n kube-system service kube-dns", &["10.43.0.10", "53/UDP,53/TCP"]),
 ];
 
-/// Pods of `caller`, by node.
+/// Returns the `caller` pods with their nodes.
 fn callers(kubectl: &Kubectl) -> Result<Vec<(String, String)>> {
     let path =
         r#"get -n a pods -l app=caller -o 'jsonpath={range .items[*]}{.spec.nodeName} {.metadata.name}{"\n"}{end}'"#;
@@ -47,7 +47,7 @@ fn callers(kubectl: &Kubectl) -> Result<Vec<(String, String)>> {
     Ok(found)
 }
 
-/// Calls a URL several times from a pod; the names of the servers that answered, and how many calls failed.
+/// Calls a URL repeatedly from a pod. Returns the servers that responded and the number of failures.
 fn call(kubectl: &Kubectl, pod: &str, url: &str) -> Result<(BTreeSet<String>, usize)> {
     let seconds = CALL_LIMIT.as_secs();
     let script = format!("for i in $(seq {CALLS}); do timeout {seconds} wget -q -O - {url} || echo failed; done");
@@ -56,11 +56,12 @@ fn call(kubectl: &Kubectl, pod: &str, url: &str) -> Result<(BTreeSet<String>, us
     Ok((said.lines().filter(|line| line.starts_with("web-")).map(Into::into).collect(), failed))
 }
 
-/// Nodes hear of a new endpoint each in its time, and a server is drawn for each call: not all may be met in the first round.
+/// Waits until all servers respond. Nodes learn of endpoints at different times and servers are picked at random, so
+/// the first round may miss some.
 fn all_answer(kubectl: &Kubectl, pod: &str, url: &str) -> Result<()> {
-    eventually("all servers answer", WITHDRAWN, || {
+    eventually("all servers respond", WITHDRAWN, || {
         let (servers, failed) = call(kubectl, pod, url)?;
-        ensure!(failed == 0 && servers.len() == 3, "{url} from {pod}: {failed} failed, answers of {servers:?}");
+        ensure!(failed == 0 && servers.len() == 3, "{url} from {pod}: {failed} failed, responses from {servers:?}");
         Ok(())
     })
 }
@@ -77,7 +78,7 @@ fn names(kubectl: &Kubectl, pod: &str) -> Result<()> {
     Ok(())
 }
 
-/// One request from this machine.
+/// Sends one request from the host.
 fn outside(address: &str, port: u16, request: &str) -> Result<String> {
     let address = SocketAddr::new(address.parse()?, port);
     let mut stream = TcpStream::connect_timeout(&address, CALL_LIMIT).with_context(|| address.to_string())?;
@@ -91,13 +92,13 @@ fn outside(address: &str, port: u16, request: &str) -> Result<String> {
 fn node_ports(sandbox: &Sandbox) -> Result<()> {
     for node in sandbox.names() {
         let address = sandbox.address(&node)?;
-        let answer = eventually("a node port answers", WITHDRAWN, || outside(&address, 30111, "GET /"))?;
-        ensure!(answer.contains("web-"), "{node} answered {answer:?}");
+        let answer = eventually("the node port responds", WITHDRAWN, || outside(&address, 30111, "GET /"))?;
+        ensure!(answer.contains("web-"), "{node} responded with {answer:?}");
     }
     Ok(())
 }
 
-/// Pods of every node are asked through one node's API server, plainly and through `kubectl proxy`.
+/// Calls pods on every node through one node's API server, directly and through `kubectl proxy`.
 fn proxied(kubectl: &Kubectl) -> Result<()> {
     let raw = |path: &str| format!("get --raw /api/v1/namespaces/a/{path}/proxy/");
     let pods = kubectl.prints("get -n a pods -l app=web -o jsonpath={.items[*].metadata.name}", "", &["web-"])?;
@@ -115,18 +116,18 @@ fn proxied(kubectl: &Kubectl) -> Result<()> {
     let path = "/api/v1/namespaces/a/services/web:80/proxy/index.html";
     let answer = outside("127.0.0.1", port, &format!("GET {path}"))?;
     ensure!(answer.contains(" 200 ") && answer.contains("web-"), "{answer}");
-    // It is the pod that does not know the method.
+    // The 501 comes from the pod, which does not implement the method.
     let answer = outside("127.0.0.1", port, &format!("OPTIONS {path}"))?;
     ensure!(answer.contains(" 501 "), "{answer}");
     Ok(())
 }
 
 #[test]
-fn services_lead_to_pods_from_every_node_and_past_a_dead_one() {
+fn services_work_from_every_node_and_survive_node_failure() {
     let sandbox = Sandbox::start("services", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
     let mut steps = Steps::new();
-    steps.step("three servers and three callers run, one a node", || {
+    steps.step("three servers and three callers run, one per node", || {
         START.iter().try_for_each(|row| row.run(&kubectl, "a"))
     });
     steps.step("every node reaches all servers by address and by name", || {
@@ -138,26 +139,26 @@ fn services_lead_to_pods_from_every_node_and_past_a_dead_one() {
         }
         Ok(())
     });
-    steps.step("names are told as the specification says", || names(&kubectl, &callers(&kubectl)?[0].1));
+    steps.step("DNS follows the specification", || names(&kubectl, &callers(&kubectl)?[0].1));
     steps.step("a pod reaches itself through its Service", || {
         let pod = kubectl.prints("get -n a pods -l app=web -o jsonpath={.items[0].metadata.name}", "", &[])?;
         all_answer(&kubectl, &pod, "http://web/")
     });
-    steps.step("a Service without pods refuses at once", || {
+    steps.step("a Service without pods refuses connections immediately", || {
         let pod = &callers(&kubectl)?[0].1;
         let began = Instant::now();
         kubectl.refuses(&format!("exec -n a {pod} -- wget -q -O - http://nobody/"), "", &["refused"])?;
         ensure!(began.elapsed() < CALL_LIMIT, "after {:?}", began.elapsed());
         Ok(())
     });
-    steps.step("the API server asks pods and Services for clients", || proxied(&kubectl));
-    steps.step("every node's port leads to a server", || node_ports(&sandbox));
-    steps.step("mesh is killed everywhere: Services and names go on", || without_control(&sandbox, &kubectl));
+    steps.step("the API server proxies to pods and Services", || proxied(&kubectl));
+    steps.step("every node port reaches a server", || node_ports(&sandbox));
+    steps.step("mesh is killed on all nodes: Services and DNS keep working", || without_control(&sandbox, &kubectl));
     steps.step("a node dies: the others' calls succeed again within seconds", || dead_node(&sandbox, &kubectl));
     steps.end();
 }
 
-/// With no control process left, a pod that was told to call goes on calling.
+/// Checks that a pod's calls keep succeeding while all control processes are down.
 fn without_control(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let (_, pod) = &callers(kubectl)?[0];
     let script = "for i in $(seq 1000000); do timeout 3 wget -q -O - http://web/ >> /tmp/calls || echo failed >> /tmp/calls; done";
@@ -186,14 +187,14 @@ fn dead_node(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let killed = Instant::now();
     eventually("calls succeed again", WITHDRAWN, || {
         let (servers, failed) = call(kubectl, pod, "http://web/")?;
-        ensure!(failed == 0 && servers.len() == 2, "{failed} failed, answers of {servers:?}");
+        ensure!(failed == 0 && servers.len() == 2, "{failed} failed, responses from {servers:?}");
         Ok(())
     })?;
-    println!("    no call failed since {:.1} s after the kill", killed.elapsed().as_secs_f32());
+    println!("    calls stopped failing {:.1} s after the kill", killed.elapsed().as_secs_f32());
     becomes("get nodes", &["NotReady"]).run(kubectl, "a")?;
-    // Replaced elsewhere would break the spread: there it waits, and runs again when the node is back.
+    // A replacement on another node would violate the spread constraint, so it stays pending until the node is back.
     sandbox.dev("start node-3")?;
     row("rollout status -n a deployment/web --timeout=120s", &["successfully rolled out"]).run(kubectl, "a")?;
     becomes("get nodes", &["!NotReady"]).run(kubectl, "a")?;
-    eventually("all servers answer", WITHDRAWN, || all_answer(kubectl, pod, "http://web/"))
+    eventually("all servers respond", WITHDRAWN, || all_answer(kubectl, pod, "http://web/"))
 }

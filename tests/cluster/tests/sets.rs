@@ -1,4 +1,4 @@
-//! StatefulSets and DaemonSets as people use them, on nodes that come and die.
+//! Tests typical uses of StatefulSets and DaemonSets while nodes join and die.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/>,
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/daemonset/>.
 
@@ -13,10 +13,10 @@ const DB: &str = include_str!("sets/db.yaml");
 
 const AGENT: &str = include_str!("sets/agent.yaml");
 
-/// The machine that comes later, and dies.
+/// The machine that joins later and then dies.
 const LATE: &str = "node-3";
 
-/// How long what a dead machine causes may take: its pods are asked to go 13 to 15 s after it died.
+/// How long the effects of a dead machine may take. Its pods are evicted after 13 to 15 s.
 const NOTICED: Duration = Duration::from_secs(90);
 
 const MADE: &[Row] = &[
@@ -103,19 +103,19 @@ fn all(rows: &[Row], kubectl: &Kubectl) -> Result<()> {
 }
 
 #[test]
-fn pods_have_names_that_last_and_every_node_its_own() {
+fn stateful_sets_and_daemon_sets_follow_nodes() {
     let sandbox = Sandbox::start("sets", 2).unwrap();
     let kubectl = sandbox.newest("node-1");
     let mut steps = Steps::new();
-    steps.step("pods with names, in order; one on each node", || all(MADE, &kubectl));
-    steps.step("fewer and more, from the highest and from the lowest", || all(SCALED, &kubectl));
-    steps.step("rolled out, in part, undone", || all(ROLLED, &kubectl));
-    steps.step("a drain leaves each node its own", || all(DRAINED, &kubectl));
-    steps.step("a node that joins gets its own", || joins(&sandbox, &kubectl));
-    steps.step("a machine dies: its pod is not there twice, and there again once it is back", || {
+    steps.step("StatefulSet pods start in order, and each node has a daemon pod", || all(MADE, &kubectl));
+    steps.step("scaling removes the highest ordinals and adds the lowest", || all(SCALED, &kubectl));
+    steps.step("partitioned rollout, full rollout and undo", || all(ROLLED, &kubectl));
+    steps.step("a drain leaves daemon pods running", || all(DRAINED, &kubectl));
+    steps.step("a new node gets a daemon pod", || joins(&sandbox, &kubectl));
+    steps.step("a machine dies: its pod is not duplicated, and is replaced once the machine is back", || {
         dies(&sandbox, &kubectl)
     });
-    steps.step("orphans are taken in, and what goes takes all with it", || all(ORPHANED, &kubectl));
+    steps.step("orphans are adopted, and deletion cascades", || all(ORPHANED, &kubectl));
     steps.end();
 }
 
@@ -124,14 +124,14 @@ fn joins(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     sandbox.import_on(&[LATE.to_owned()], "late", Image::busybox(cluster::BUSYBOX)?)?;
     becomes("get pods -l app=agent --field-selector=spec.nodeName=node-3", &["Running"]).run(kubectl, "")?;
     becomes("get ds agent -o jsonpath={.status.numberAvailable}", &["3"]).run(kubectl, "")?;
-    // The pod of the highest number is made anew, and nothing else of its kind is on the new node.
+    // Recreate the highest ordinal on the new node, which has no other pod of the set.
     row("cordon node-1 node-2", &["cordoned"]).run(kubectl, "")?;
     row("delete pod db-1", &["deleted"]).run(kubectl, "")?;
     becomes("get pods -l app=db --field-selector=spec.nodeName=node-3", &["db-1", "1/1"]).run(kubectl, "")?;
     row("uncordon node-1 node-2", &["uncordoned"]).run(kubectl, "")
 }
 
-/// UID of a pod, and whether it is asked to go.
+/// Returns a pod's UID and whether it is terminating.
 fn look(kubectl: &Kubectl, pod: &str) -> Result<(String, bool)> {
     let pod: Value = serde_json::from_str(&kubectl.prints(&format!("get pod {pod} -o json"), "", &[])?)?;
     let uid = pod["metadata"]["uid"].as_str().context("a UID")?;
@@ -141,19 +141,19 @@ fn look(kubectl: &Kubectl, pod: &str) -> Result<(String, bool)> {
 fn dies(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let (before, _) = look(kubectl, "db-1")?;
     sandbox.dev(&format!("kill {LATE}"))?;
-    eventually("its pod is asked to go", NOTICED, || {
+    eventually("its pod is marked for deletion", NOTICED, || {
         let (uid, going) = look(kubectl, "db-1")?;
-        ensure!(going && uid == before, "it is {uid}, going: {going}");
+        ensure!(going && uid == before, "UID {uid}, terminating: {going}");
         Ok(())
     })?;
-    // Whatever makes the controller look again makes no second one.
+    // Triggering another reconciliation must not create a second pod.
     row("annotate sts db look=again", &["annotated"]).run(kubectl, "")?;
     becomes("get sts db", &["1/2"]).run(kubectl, "")?;
-    ensure!(look(kubectl, "db-1")? == (before.clone(), true), "it was replaced while its machine may still run it");
+    ensure!(look(kubectl, "db-1")? == (before.clone(), true), "the pod was replaced while its machine may still run it");
     sandbox.dev(&format!("start {LATE}"))?;
-    eventually("another one runs once it has ended", NOTICED, || {
+    eventually("a replacement runs after the old pod has terminated", NOTICED, || {
         let (uid, going) = look(kubectl, "db-1")?;
-        ensure!(!going && uid != before, "it is {uid}, going: {going}");
+        ensure!(!going && uid != before, "UID {uid}, terminating: {going}");
         kubectl.prints("get sts db", "", &["2/2"]).map(drop)
     })?;
     becomes("get ds agent -o jsonpath={.status.numberAvailable}", &["3"]).run(kubectl, "")

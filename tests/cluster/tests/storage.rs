@@ -1,4 +1,4 @@
-//! Claims and volumes as people use them: made by hand, of the class that every cluster has, and for the pods of a set.
+//! Tests typical uses of claims and volumes: static volumes, the default class, and StatefulSet claims.
 //! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/>,
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/#stable-storage>.
 
@@ -15,7 +15,7 @@ const SHARING: &str = include_str!("storage/shared.yaml");
 
 const DB: &str = include_str!("storage/db.yaml");
 
-/// How long what a deletion causes may take on a busy machine.
+/// How long the effects of a deletion may take on a busy machine.
 const GONE: Duration = Duration::from_secs(60);
 
 const BOUND: &[Row] = &[
@@ -33,7 +33,7 @@ const USED: &[Row] = &[
     becomes("describe pvc later", &["Successfully provisioned volume pvc-"]),
     row("get pvc -l of=user -o jsonpath={.items[*].metadata.name}", &["user-own"]),
     row("exec user -- cat /later/file", &["here"]),
-    // Both stay while the pod has them.
+    // Both claims are protected while the pod uses them.
     row("delete pvc later static --wait=false", &["deleted"]),
     row("get pvc later -o jsonpath={.metadata.deletionTimestamp}/{.status.phase}", &["20", "/Bound"]),
     row("delete pod user --timeout=60s", &["deleted"]),
@@ -95,7 +95,7 @@ fn all(rows: &[Row], kubectl: &Kubectl) -> Result<()> {
     rows.iter().try_for_each(|row| row.run(kubectl, ""))
 }
 
-/// The folders of volumes that the nodes have.
+/// Returns the volume directories on all nodes.
 fn folders(sandbox: &Sandbox) -> Vec<String> {
     let names = sandbox.names().into_iter().map(|node| sandbox.home(&node).join("data/volumes"));
     let entries = names.flat_map(std::fs::read_dir).flatten().flatten();
@@ -103,7 +103,7 @@ fn folders(sandbox: &Sandbox) -> Vec<String> {
 }
 
 fn has_folders(sandbox: &Sandbox, count: usize) -> Result<()> {
-    eventually("folders of volumes", GONE, || {
+    eventually("the expected volume directories", GONE, || {
         let there = folders(sandbox);
         ensure!(there.len() == count, "{count} expected: {there:?}");
         Ok(())
@@ -111,35 +111,35 @@ fn has_folders(sandbox: &Sandbox, count: usize) -> Result<()> {
 }
 
 #[test]
-fn claims_get_volumes_that_last_as_long_as_they_are_wanted() {
+fn claims_get_volumes_and_follow_reclaim_policy() {
     let sandbox = Sandbox::start("storage", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
     let mut steps = Steps::new();
-    steps.step("a volume made by hand is bound; a claim of class local waits for its first pod", || {
+    steps.step("a static volume is bound; a claim of class local waits for its first pod", || {
         all(BOUND, &kubectl)
     });
-    steps.step("a pod gets its volumes, keeps them while it is there, and leaves nothing", || {
+    steps.step("a pod gets its volumes, protects them while it exists, and leaves nothing behind", || {
         all(USED, &kubectl)?;
         has_folders(&sandbox, 0)
     });
-    steps.step("pods that share a new claim come to one node", || {
+    steps.step("pods that share a new claim are scheduled to one node", || {
         all(SHARED, &kubectl)?;
         has_folders(&sandbox, 0)
     });
-    steps.step("a set's pod comes back to its data", || {
+    steps.step("a recreated StatefulSet pod keeps its data", || {
         all(KEPT, &kubectl)?;
         has_folders(&sandbox, 2)
     });
     steps.step("a missing directory fails the mount until it is restored", || lost(&sandbox, &kubectl));
-    steps.step("a claim that is deleted is made anew, with its pod", || {
+    steps.step("a deleted claim is recreated with its pod", || {
         all(REPLACED, &kubectl)?;
         has_folders(&sandbox, 2)
     });
-    steps.step("scaled down, claim and folder go as the policy says", || {
+    steps.step("on scale-down, the claim and directory are deleted according to the policy", || {
         all(SCALED, &kubectl)?;
         has_folders(&sandbox, 1)
     });
-    steps.step("what is retained is released, and its folder stays", || retains(&sandbox, &kubectl));
+    steps.step("a retained volume is released, and its directory stays", || retains(&sandbox, &kubectl));
     steps.end();
 }
 
@@ -165,7 +165,7 @@ fn retains(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     kubectl.prints(&format!("patch pv {volume} --type=merge -p '{change}'"), "", &["patched"])?;
     all(RETAINED, kubectl)?;
     let there = folders(sandbox);
-    let only = there.first().filter(|_| there.len() == 1).context("one folder")?;
+    let only = there.first().filter(|_| there.len() == 1).context("exactly one directory")?;
     ensure!(*only == volume.trim(), "{only} is left, not {volume}");
     Ok(())
 }

@@ -1,5 +1,6 @@
-//! Volumes of a driver whose manifest is written as for any cluster. What runs beside a driver elsewhere is played by this test: it makes
-//! volumes for claims, and says that they are attached ([`Sidecars`]). Spec: <https://kubernetes-csi.github.io/docs/>.
+//! Tests a CSI driver that has a standard manifest. The test stands in for the CSI sidecars: it provisions volumes and
+//! marks them attached ([`Sidecars`]).
+//! Spec: <https://kubernetes-csi.github.io/docs/>.
 
 use std::fs;
 use std::path::Path;
@@ -19,7 +20,7 @@ const WRITER: &str = include_str!("storage/driven.yaml");
 
 const READER: &str = include_str!("storage/reader.yaml");
 
-/// Where the driver keeps what it stores, for all nodes; while a file `hold` is there it publishes nothing.
+/// The driver's storage, shared by all nodes. While a file named `hold` exists there, the driver publishes nothing.
 const DATA: &str = "/var/lib/mesh-test-csi";
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -68,7 +69,7 @@ impl Sidecars {
         let thread = std::thread::spawn(move || {
             while stopped.recv_timeout(Duration::from_millis(300)) == Err(RecvTimeoutError::Timeout) {
                 if let Err(error) = provision(&kubectl).and_then(|()| attach(&kubectl)) {
-                    println!("a sidecar fails: {error:#}");
+                    println!("a sidecar failed: {error:#}");
                 }
             }
         });
@@ -125,7 +126,7 @@ fn provision(kubectl: &Kubectl) -> Result<()> {
     Ok(())
 }
 
-/// Makes a volume larger once, and leaves the rest to its node.
+/// Expands a volume once and leaves the rest to its node.
 fn grow(kubectl: &Kubectl, claim: &Value, volume: &str) -> Result<()> {
     let size = json!({ "storage": claim["spec"]["resources"]["requests"]["storage"] });
     if claim["status"]["allocatedResources"] == size {
@@ -156,22 +157,22 @@ fn all(rows: &[Row], kubectl: &Kubectl) -> Result<()> {
     rows.iter().try_for_each(|row| row.run(kubectl, ""))
 }
 
-/// What the driver of a node was asked for.
+/// Returns the log of the calls to a node's driver.
 fn journal(sandbox: &Sandbox, node: &str) -> String {
     let journal = sandbox.home(node).join("kubelet/plugins/csi.mesh.test/journal");
     fs::read_to_string(journal).unwrap_or_default()
 }
 
 fn asked(sandbox: &Sandbox, node: &str, parts: &[&str]) -> Result<()> {
-    eventually("calls of the driver", LIMIT, || {
+    eventually("the expected driver calls", LIMIT, || {
         let journal = journal(sandbox, node);
         let missing = parts.iter().find(|part| !journal.contains(**part));
-        ensure!(missing.is_none(), "{missing:?} was not asked for:\n{journal}");
+        ensure!(missing.is_none(), "{missing:?} was not called:\n{journal}");
         Ok(())
     })
 }
 
-/// Volumes that are mounted for a node.
+/// Returns a node's mounted volumes.
 fn mounted(sandbox: &Sandbox, node: &str) -> Vec<String> {
     let folder = sandbox.home(node).join("kubelet");
     let table = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
@@ -179,7 +180,7 @@ fn mounted(sandbox: &Sandbox, node: &str) -> Vec<String> {
     points.filter(|point| Path::new(point).starts_with(&folder)).map(str::to_owned).collect()
 }
 
-/// A node's process is killed after a volume was staged, before it is published.
+/// Kills a node's process after a volume is staged but before it is published.
 fn killed_in_between(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let hold = Path::new(DATA).join("hold");
     fs::write(&hold, "")?;
@@ -196,7 +197,7 @@ fn killed_in_between(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
 }
 
 #[test]
-fn a_drivers_volumes_follow_their_pods() {
+fn csi_volumes_follow_their_pods() {
     let program = volume_driver().unwrap();
     let sandbox = Sandbox::start("drivers", 2).unwrap();
     sandbox.import("driver", Image::program("mesh.test/csi-driver:1", &program).unwrap()).unwrap();
@@ -204,13 +205,13 @@ fn a_drivers_volumes_follow_their_pods() {
     let sidecars = Sidecars::start(sandbox.newest("node-2"));
     let mut steps = Steps::new();
     steps.step("a driver registers with its own manifest", || all(REGISTERED, &kubectl));
-    steps.step("a pod has volumes of a claim and of its own; the claim's grows", || {
+    steps.step("a pod has a persistent and an inline volume, and the persistent one is expanded", || {
         all(WRITES, &kubectl)?;
         let own = ["pod.name=writer", "ephemeral=true", "serviceAccount.tokens={\\\"mesh.test\\\"", "grow pvc-"];
         asked(&sandbox, "node-1", &own)?;
         asked(&sandbox, "node-1", &["unpublish pvc-", "unstage pvc-", "unpublish csi-"])
     });
-    steps.step("another node has the data, though its process was killed while it was mounted", || {
+    steps.step("another node gets the data, although its process was killed during the mount", || {
         killed_in_between(&sandbox, &kubectl)
     });
     steps.step("nothing is left", || {
@@ -221,7 +222,7 @@ fn a_drivers_volumes_follow_their_pods() {
     });
     drop(sidecars);
     drop(sandbox);
-    // Its data lies outside of the sandbox, as that of a server would.
+    // The driver's data is outside the sandbox, as a storage server's would be.
     let _ = Command::new("rm").args(["-rf", DATA]).status();
     steps.end();
 }

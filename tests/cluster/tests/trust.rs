@@ -1,4 +1,5 @@
-//! Who is let in and what he gets: workers, kubeconfigs of few rights, revoked certificates, new authorities.
+//! Tests admission to the cluster and credentials: worker tokens, restricted kubeconfigs, certificate revocation and CA
+//! rotation.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -6,20 +7,20 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cluster::{Cluster, Kubectl, Launch, Node, Steps, clients, eventually};
 
-/// How long the cluster may take to hear of a change, on a busy machine.
+/// How long a change may take to propagate on a busy machine.
 const HEARD_LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
-fn the_cluster_decides_who_gets_what() {
+fn cluster_controls_roles_and_credentials() {
     let mut cluster = Cluster::start(3).unwrap();
     let mut steps = Steps::new();
-    steps.step("a worker's token makes a member that never votes, whatever it wishes", || worker(&mut cluster));
-    steps.step("a kubeconfig of few rights names user and groups, and grants nothing", || few_rights(&cluster));
-    steps.step("revoked certificates end, others of the user's go on", || revoked(&cluster));
-    steps.step("new authorities are trusted beside the old, while a voter is down", || begun(&mut cluster));
-    steps.step("the old authorities are dropped", || finished(&cluster));
-    steps.step("the voter that was down serves by the new ones", || back(&mut cluster));
-    steps.step("a node joins by the new authority, and all go on in it", || joined(&mut cluster));
+    steps.step("a worker token admits a member that never votes, whatever its preference", || worker(&mut cluster));
+    steps.step("a restricted kubeconfig sets the user and groups, and grants nothing", || few_rights(&cluster));
+    steps.step("revoked certificates are rejected, and the user's others keep working", || revoked(&cluster));
+    steps.step("new CAs are trusted alongside the old while a voter is down", || begun(&mut cluster));
+    steps.step("the old CAs are removed", || finished(&cluster));
+    steps.step("the voter that was down uses the new CAs", || back(&mut cluster));
+    steps.step("a node joins with the new CA, and all nodes restart with it", || joined(&mut cluster));
     steps.end();
 }
 
@@ -29,7 +30,7 @@ fn worker(cluster: &mut Cluster) -> Result<()> {
         founder.command("token create --worker --ttl 1h").run()?.prints(&["mesh join"])
     })?;
     let line = founder.command("token create --worker").run()?.prints(&["mesh join"])?;
-    founder.command("token list").run()?.prints(&["MAKES", "workers", "voters"])?;
+    founder.command("token list").run()?.prints(&["ADMITS", "workers", "voters"])?;
     let file = cluster.root().join("token");
     std::fs::write(&file, &line)?;
     let address = line.split_whitespace().nth(2).context("no address")?;
@@ -38,15 +39,15 @@ fn worker(cluster: &mut Cluster) -> Result<()> {
     node.launch(Launch::Join(&line), "--voter prefer")?;
     node.says("joined")?;
     node.ready()?;
-    // With another token it would take a voter's place, since it prefers to vote.
+    // With a regular token it would replace a voter, because it prefers to vote.
     cluster.settle()?;
-    ensure!(role(&cluster.nodes[0], "worker")? == "worker", "it became something else");
-    ensure!(!node.dir.join("cluster.key").exists(), "it has the cluster key");
-    node.command("token list").run()?.refuses(&["worker is no voter", "n1"])?;
+    ensure!(role(&cluster.nodes[0], "worker")? == "worker", "the node has another role");
+    ensure!(!node.dir.join("cluster.key").exists(), "the worker has the cluster key");
+    node.command("token list").run()?.refuses(&["worker is not a voter", "n1"])?;
     let replacing = Node::new(&cluster.root().join("elsewhere"), "n1")?;
     replacing.program(Launch::Join(&line), "--replace").run()?.refuses(&["n1", "--worker"])?;
     node.stop()?;
-    eventually("the worker's end is noticed", HEARD_LIMIT, || {
+    eventually("the stopped worker can be removed", HEARD_LIMIT, || {
         cluster.nodes[0].command("remove worker").run()?.prints(&["worker"]).map(drop)
     })
 }
@@ -58,7 +59,7 @@ fn role(asked: &Node, name: &str) -> Result<String> {
     Ok(member["role"].as_str().unwrap_or_default().to_owned())
 }
 
-/// kubectl with what `mesh kubeconfig ARGUMENTS` prints, kept as NAME.kubeconfig.
+/// Returns a kubectl that uses the output of `mesh kubeconfig ARGUMENTS`, saved as `NAME.kubeconfig`.
 fn user(cluster: &Cluster, name: &str, arguments: &str) -> Result<Kubectl> {
     let path = file(cluster, name);
     std::fs::write(
@@ -82,7 +83,7 @@ fn few_rights(cluster: &Cluster) -> Result<()> {
     ann.refuses("get secrets", "", &["Forbidden", "\"ann\""])?;
     let admin = cluster.newest(0);
     admin.prints("create rolebinding dev -n default --clusterrole=view --group=dev", "", &["created"])?;
-    eventually("the grant", HEARD_LIMIT, || {
+    eventually("the permission takes effect", HEARD_LIMIT, || {
         ann.prints("get configmaps -n default", "", &["kube-root-ca.crt"]).map(drop)
     })
 }
@@ -90,7 +91,7 @@ fn few_rights(cluster: &Cluster) -> Result<()> {
 fn revoked(cluster: &Cluster) -> Result<()> {
     let (ann, again) = (known(cluster, "ann"), user(cluster, "again", "--user ann --group dev")?);
     let refused = |kubectl: &Kubectl| {
-        eventually("the end of a certificate", HEARD_LIMIT, || {
+        eventually("the certificate is rejected", HEARD_LIMIT, || {
             kubectl.refuses("get configmaps -n default", "", &["You must be logged in"]).map(drop)
         })
     };
@@ -111,11 +112,11 @@ fn begun(cluster: &mut Cluster) -> Result<()> {
     let leader = cluster.leader()?;
     cluster.nodes[if leader == 1 { 2 } else { 1 }].stop()?;
     let founder = &cluster.nodes[0];
-    founder.command("rotate status").run()?.prints(&["no authorities are being replaced"])?;
+    founder.command("rotate status").run()?.prints(&["no rotation is in progress"])?;
     founder.command("rotate finish").run()?.refuses(&["mesh rotate begin"])?;
-    founder.command("rotate begin").run()?.prints(&["trusted beside the old"])?;
+    founder.command("rotate begin").run()?.prints(&["trusted alongside the old"])?;
     founder.command("rotate begin").run()?.refuses(&["already"])?;
-    eventually("pods are told of both authorities", HEARD_LIMIT, || {
+    eventually("both CAs are published to pods", HEARD_LIMIT, || {
         let told = cluster.newest(0).prints("get configmap kube-root-ca.crt -n default -o yaml", "", &[])?;
         ensure!(told.matches("BEGIN CERTIFICATE").count() == 2, "{told}");
         Ok(())
@@ -123,43 +124,43 @@ fn begun(cluster: &mut Cluster) -> Result<()> {
     user(cluster, "new", "")?.prints("get namespaces", "", &["default"])?;
     known(cluster, "ann").prints("get configmaps -n default", "", &["kube-root-ca.crt"])?;
     founder.command("rotate finish").run()?.refuses(&["still needed", "join tokens pin", "ann", "--force"])?;
-    founder.command("rotate status").run()?.prints(&["still hearing"]).map(drop)
+    founder.command("rotate status").run()?.prints(&["still propagating"]).map(drop)
 }
 
 fn finished(cluster: &Cluster) -> Result<()> {
     let founder = &cluster.nodes[0];
-    eventually("the next cluster key on most voters", HEARD_LIMIT, || {
-        founder.command("rotate finish --force").run()?.prints(&["dropped"])
+    eventually("a majority of voters has the next cluster key", HEARD_LIMIT, || {
+        founder.command("rotate finish --force").run()?.prints(&["removed"])
     })?;
     let new = known(cluster, "new");
-    eventually("the new authority", HEARD_LIMIT, || new.prints("get namespaces", "", &["default"]))?;
-    eventually("the end of the old one", HEARD_LIMIT, || {
+    eventually("the new CA is accepted", HEARD_LIMIT, || new.prints("get namespaces", "", &["default"]))?;
+    eventually("the old CA is rejected", HEARD_LIMIT, || {
         cluster.newest(0).refuses("get namespaces", "", &["certificate"]).map(drop)
     })?;
     founder.command("token list").run()?.prints(&["!voters"]).map(drop)
 }
 
 fn back(cluster: &mut Cluster) -> Result<()> {
-    let down = cluster.nodes.iter().position(|node| !node.runs()).context("all run")?;
+    let down = cluster.nodes.iter().position(|node| !node.runs()).context("all nodes are running")?;
     cluster.restart(down)?;
     let node = &cluster.nodes[down];
     let config =
         node.command(&format!("kubeconfig --server https://{}", node.ports.api)).run()?.prints(&["kind: Config"])?;
     std::fs::write(file(cluster, "back"), config)?;
     let back = known(cluster, "back");
-    eventually("its new certificate", HEARD_LIMIT, || back.prints("get namespaces", "", &["default"]).map(drop))
+    eventually("the node has a new certificate", HEARD_LIMIT, || back.prints("get namespaces", "", &["default"]).map(drop))
 }
 
 fn joined(cluster: &mut Cluster) -> Result<()> {
     for node in 0..3 {
-        let made = eventually("its new certificate", HEARD_LIMIT, || {
+        let made = eventually("the node has a new certificate", HEARD_LIMIT, || {
             cluster.nodes[node].command("token create --once").run()?.prints(&["mesh join"])
         })?;
         cluster.line = made.trim().to_owned();
     }
     cluster.grow()?;
-    eventually("all members are heard", HEARD_LIMIT, || {
-        cluster.nodes[3].command("status").run()?.prints(&["4 of 4 members heard"])
+    eventually("all members are reachable", HEARD_LIMIT, || {
+        cluster.nodes[3].command("status").run()?.prints(&["4 of 4 members reachable"])
     })?;
     for node in 0..3 {
         cluster.nodes[node].stop()?;

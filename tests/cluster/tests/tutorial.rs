@@ -1,5 +1,5 @@
-//! The introductory guides, word for word, with the oldest and the newest kubectl; and `docs/compatibility.md`, which says
-//! which commands work.
+//! Runs the commands of the introductory Kubernetes guides with the oldest and newest kubectl, and checks the list of
+//! commands on the API coverage page.
 
 #[path = "tutorial/rows.rs"]
 mod rows;
@@ -14,14 +14,14 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cluster::{Kubectl, Sandbox, Steps, clients};
 
-/// After so many topics there are a web server and a client.
+/// The number of topics after which a web server and a client exist.
 const SERVED: usize = 2;
 
-/// How long one answer may take on a busy machine.
+/// The timeout for one response on a busy machine.
 const LIMIT: Duration = Duration::from_secs(20);
 
 #[test]
-fn the_guides_work_as_they_are_written() {
+fn guides_work_as_written() {
     let sandbox = Sandbox::start("tutorial", 2).unwrap();
     let mut steps = Steps::new();
     for client in clients() {
@@ -30,7 +30,7 @@ fn the_guides_work_as_they_are_written() {
             if at == SERVED {
                 steps.step("port-forward to a pod, a deployment, a Service", || forward(&kubectl, namespace));
                 steps.step("proxy", || proxy(&kubectl, namespace));
-                steps.step("cp, there and back", || copy(&kubectl, namespace, sandbox.root()));
+                steps.step("cp in both directions", || copy(&kubectl, namespace, sandbox.root()));
                 steps
                     .step("diff, kustomize, a context with a namespace", || files(&kubectl, namespace, sandbox.root()));
             }
@@ -65,7 +65,7 @@ fn proxy(kubectl: &Kubectl, namespace: &str) -> Result<()> {
     Ok(())
 }
 
-/// One plain request to this machine.
+/// Sends a plain HTTP request to localhost.
 fn ask(port: u16, path: &str) -> Result<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(LIMIT))?;
@@ -81,7 +81,7 @@ fn copy(kubectl: &Kubectl, namespace: &str, root: &Path) -> Result<()> {
     fs::write(&there, &bytes)?;
     kubectl.prints(&format!("cp {} {namespace}/client:/tmp/copied", there.display()), "", &[])?;
     kubectl.prints(&format!("cp {namespace}/client:/tmp/copied {}", back.display()), "", &[])?;
-    ensure!(fs::read(&back)? == bytes, "what came back differs");
+    ensure!(fs::read(&back)? == bytes, "the copied file differs");
     Ok(())
 }
 
@@ -92,9 +92,9 @@ fn files(kubectl: &Kubectl, namespace: &str, root: &Path) -> Result<()> {
         format!("namespace: {namespace}\nnamePrefix: k-\nconfigMapGenerator:\n- name: made\n  literals: [a=b]\n");
     fs::write(folder.join("kustomization.yaml"), kustomization)?;
     kubectl.prints(&format!("kustomize {}", folder.display()), "", &["kind: ConfigMap", "name: k-made-"])?;
-    // It tells by its exit code that there are differences.
+    // Exit code 1 means that there are differences.
     let diff = kubectl.run(&format!("diff -k {}", folder.display()), "")?;
-    ensure!(diff.code == Some(1), "diff of what is not there: {diff:?}");
+    ensure!(diff.code == Some(1), "diff of an object that does not exist: {diff:?}");
     kubectl.prints(&format!("apply -k {}", folder.display()), "", &["configmap/k-made-", "created"])?;
     kubectl.prints(&format!("diff -k {}", folder.display()), "", &[])?;
     kubectl.prints(&format!("config set-context --current --namespace={namespace}"), "", &["modified"])?;
@@ -108,7 +108,7 @@ fn explain(kubectl: &Kubectl) -> Result<()> {
     for line in kinds.lines() {
         let words: Vec<&str> = line.split_whitespace().collect();
         let [name, .., version, _, _] = words.as_slice() else { continue };
-        // What nodes use has no schema, as nobody writes it.
+        // Resource metrics are read-only and have no schema.
         if *version == "metrics.k8s.io/v1beta1" {
             continue;
         }
@@ -118,7 +118,7 @@ fn explain(kubectl: &Kubectl) -> Result<()> {
     Ok(())
 }
 
-/// The commands of `docs/compatibility.md`, each with its state.
+/// Returns the commands on the API coverage page, each with its status.
 fn told() -> Vec<(String, String)> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/api-coverage.md");
     let text = fs::read_to_string(path).expect("docs/reference/api-coverage.md");
@@ -141,16 +141,16 @@ fn sources() -> String {
 }
 
 #[test]
-fn what_is_told_to_work_is_run_by_a_test() {
+fn supported_commands_are_tested() {
     let sources = sources();
     for (command, state) in told() {
         let run = sources.contains(&format!("\"{command} ")) || sources.contains(&format!("\"{command}\""));
-        assert!(run || !state.starts_with("works"), "`{command}` is told to work, and no test runs it");
+        assert!(run || !state.starts_with("works"), "`{command}` is documented as working, but no test runs it");
     }
 }
 
 #[test]
-fn every_command_of_the_newest_kubectl_is_told_of() {
+fn every_kubectl_command_is_documented() {
     let (told, root) = (told(), tempfile::tempdir().unwrap());
     let told: BTreeSet<&str> = told.iter().filter_map(|(command, _)| command.split(' ').next()).collect();
     let help = Kubectl::new(&clients()[clients().len() - 1], root.path(), root.path().join("none"));
@@ -158,5 +158,5 @@ fn every_command_of_the_newest_kubectl_is_told_of() {
     let named = help.lines().filter(|line| line.starts_with("  ") && !line.starts_with("   "));
     let named: BTreeSet<&str> = named.filter_map(|line| line.split_whitespace().next()).collect();
     let missing: Vec<_> = named.difference(&told).filter(|name| **name != "kubectl").collect();
-    assert!(named.len() > 30 && missing.is_empty(), "docs/compatibility.md says nothing of {missing:?}");
+    assert!(named.len() > 30 && missing.is_empty(), "the API coverage page does not list {missing:?}");
 }

@@ -1,14 +1,14 @@
-//! The dashboard in a real browser: the steps of `ui/steps.py`, beside a pod whose words would like to be a part of the page.
+//! Runs `ui/steps.py` against the dashboard in a real browser, with a pod that attempts HTML injection.
 
 use std::path::Path;
 use std::time::Duration;
 
 use cluster::{BUSYBOX, Program, Sandbox};
 
-/// What all steps together may take on a busy machine; a quiet one needs ten seconds.
+/// The timeout for all steps on a busy machine. An idle one needs ten seconds.
 const LIMIT: Duration = Duration::from_secs(180);
 
-/// HTML in an annotation and, in colour, in each line of its log.
+/// A pod with HTML in an annotation and in each colored log line.
 const POD: &str = r#"
 apiVersion: v1
 kind: Pod
@@ -26,7 +26,7 @@ spec:
 "#;
 
 #[test]
-fn the_dashboard_works_in_a_browser() {
+fn dashboard_works_in_browser() {
     let sandbox = Sandbox::start("ui", 1).unwrap();
     let kubectl = sandbox.newest("node-1");
     kubectl.prints("apply -f -", &POD.replace("IMAGE", BUSYBOX), &["talker created"]).unwrap();
@@ -36,7 +36,8 @@ fn the_dashboard_works_in_a_browser() {
     let head = Program::new(Path::new("curl"), "-sSkI --http2").arg(format!("{server}/ui/")).run().unwrap();
     head.prints(&["HTTP/2 200", "content-length: "]).unwrap();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/ui/steps.py");
-    // A browser drops its connections whenever an interface comes or goes, as other tests' do. Where the node is, none does.
+    // A browser drops its connections whenever a network interface appears or disappears, which other tests cause. That
+    // does not happen in the node's namespace.
     let network = format!("--net=/run/netns/{} python3", sandbox.namespace("node-1"));
     let program = Program::new(Path::new("nsenter"), &network).arg(script).arg(address.trim()).arg("talker");
     let ended = program.env("PYTHONDONTWRITEBYTECODE", "1").limit(LIMIT).run();

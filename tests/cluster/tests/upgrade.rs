@@ -1,8 +1,8 @@
-//! Nodes are upgraded one by one under load: no pod is replaced, no call of a pod or of an API client fails, and the feature
-//! level rises with the last.
+//! Upgrades nodes one at a time under load. No pod may be replaced, no call from a pod or API client may fail, and the
+//! feature level rises after the last node.
 //!
-//! `MESH_PREVIOUS_BIN` names the binary to upgrade from; without it the nodes start with a copy of the one under test whose data
-//! plane is of another build, so that both processes of each node are replaced.
+//! `MESH_PREVIOUS_BIN` names the binary to upgrade from. Without it, the nodes start with a copy of the binary under
+//! test that has another data plane build ID, so both processes of each node are replaced.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,18 +15,18 @@ use serde_json::Value;
 
 const WEB: &str = include_str!("heal_node/web.yaml");
 
-/// How long a node may take to end, start and be ready, on a busy machine.
+/// How long a node may take to stop, start and become ready on a busy machine.
 const NODE_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long a call may take. Packets between nodes wait for a moment while the data plane is replaced: a connection that is
-/// opened in it begins anew after 1 s (RFC 6298 §2).
+/// The timeout for one call. Packets between nodes are briefly delayed while the data plane is replaced, and a
+/// connection attempt in that window is retransmitted after 1 s (RFC 6298 §2).
 const CALL_SECONDS: u32 = 3;
 
-/// How often a client asks again, each time another node, when its connection fails.
+/// How many nodes a client tries when its connection fails.
 const TRIES: usize = 6;
 
 #[test]
-fn an_upgrade_node_by_node_fails_no_call_and_replaces_no_pod() {
+fn rolling_upgrade_drops_no_calls_and_keeps_pods() {
     let folder = tempfile::tempdir().unwrap();
     let named = std::env::var_os("MESH_PREVIOUS_BIN").map(PathBuf::from);
     let previous = named.clone().unwrap_or_else(|| folder.path().join("mesh"));
@@ -59,9 +59,9 @@ fn an_upgrade_node_by_node_fails_no_call_and_replaces_no_pod() {
             steps.step(&format!("{node} is upgraded"), || {
                 ensure!(
                     levels(&sandbox, &node)?.0 == level,
-                    "the feature level changed while this node could not know it"
+                    "the feature level changed before this node supported it"
                 );
-                // Releases before this one closed the API's port while they restarted.
+                // Earlier releases closed the API port while they restarted.
                 let own = named.is_none().then(|| Strict::start(&sandbox.newest(&node), &sandbox.access(&node)?));
                 let own = own.transpose()?;
                 let upgraded = upgrade(&sandbox, &node);
@@ -72,10 +72,10 @@ fn an_upgrade_node_by_node_fails_no_call_and_replaces_no_pod() {
         stop.store(true, Ordering::Relaxed);
         client.join().expect("the client does not panic")
     });
-    steps.step("the feature level is the newest, since all nodes know it", || {
+    steps.step("the feature level is the newest, because all nodes support it", || {
         sandbox.names().iter().try_for_each(|node| is_newest(&sandbox, node))
     });
-    steps.step("each data plane was replaced where it is of another build", || {
+    steps.step("each data plane of another build was replaced", || {
         sandbox.names().iter().filter(|_| named.is_none()).try_for_each(|node| followed(&sandbox, node))
     });
     steps.step("no request of an API client failed", || {
@@ -105,10 +105,10 @@ fn is_newest(sandbox: &Sandbox, node: &str) -> Result<()> {
     })
 }
 
-/// Whether the node's data plane followed one of another build.
+/// Checks that the node's data plane took over from another build.
 fn followed(sandbox: &Sandbox, node: &str) -> Result<()> {
     let log = std::fs::read_to_string(sandbox.home(node).join("data/dataplane.log"))?;
-    ensure!(log.contains("is followed"), "{node}: {log}");
+    ensure!(log.contains("taking over from a data plane"), "{node}: {log}");
     Ok(())
 }
 
@@ -116,43 +116,44 @@ fn none_failed(callers: &Callers, kubectl: &Kubectl, nodes: &[String], began: f6
     for (node, calls) in callers.calls(kubectl, nodes)? {
         let during: Vec<_> = calls.iter().filter(|call| call.at > began).collect();
         let failed: Vec<_> = during.iter().filter(|call| !call.answered()).collect();
-        ensure!(failed.is_empty() && !during.is_empty(), "{node}: of {} calls failed {failed:?}", during.len());
+        ensure!(failed.is_empty() && !during.is_empty(), "{node}: of {} calls, these failed: {failed:?}", during.len());
     }
     Ok(())
 }
 
-/// The feature level in force, and the newest that this node knows. The first release tells of none.
+/// Returns the active feature level and the newest that the node supports. The first release reports neither.
 fn levels(sandbox: &Sandbox, node: &str) -> Result<(u64, u64)> {
     let status: Value = serde_json::from_str(&sandbox.on(node, "status -o json").run()?.prints(&[])?)?;
     let level = |field: &str| status[field].as_u64().unwrap_or(1);
     Ok((level("featureLevel"), level("newestFeatureLevel")))
 }
 
-/// SIGTERM, as systemd sends it, then the new binary on the same data.
+/// Stops the node with SIGTERM, as systemd does, and starts the new binary on the same data.
 fn upgrade(sandbox: &Sandbox, node: &str) -> Result<()> {
     let began = Instant::now();
     sandbox.stop(node, NODE_LIMIT)?;
     sandbox.dev(&format!("start {node}"))?;
     println!("    {node} is back after {:.1?}", began.elapsed());
-    eventually("it is a node again", NODE_LIMIT, || {
+    eventually("the node is Ready again", NODE_LIMIT, || {
         sandbox.newest(node).prints("get nodes", "", &[node, "!NotReady"]).map(drop)
     })
 }
 
-/// Reads again and again, at another node where a connection fails; how often, if each was answered at last.
+/// Reads repeatedly, failing over to another node on connection errors. Returns the number of reads if all eventually
+/// succeeded.
 fn ask_until(api: &mut Api, stop: &AtomicBool) -> Result<usize> {
     for count in 0.. {
         if stop.load(Ordering::Relaxed) {
             return Ok(count);
         }
         let mut tries = (0..TRIES).map(|_| api.ask("GET", "/api/v1/namespaces/default", "application/json", ""));
-        let answer = tries.find_map(Result::ok).with_context(|| format!("request {count}: no node answered"))?;
+        let answer = tries.find_map(Result::ok).with_context(|| format!("request {count}: no node responded"))?;
         ensure!(answer.code == 200, "request {count}: {} {}", answer.code, answer.json());
     }
     Ok(0)
 }
 
-/// UID and restarts of each pod.
+/// Returns each pod's UID and restart count.
 fn pods(kubectl: &Kubectl) -> Result<BTreeMap<String, String>> {
     let path = r#"get pods -o 'jsonpath={range .items[*]}{.metadata.name} {.metadata.uid} {.status.containerStatuses[0].restartCount}{"\n"}{end}'"#;
     let said = kubectl.prints(path, "", &[])?;

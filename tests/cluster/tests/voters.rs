@@ -1,11 +1,11 @@
-//! A dead voter's place is taken by a standby that has the log, and who is never to vote does not.
+//! Tests that a standby with the log replaces a dead voter, and that a node with `--voter never` does not.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use cluster::{Cluster, Launch, Load, Node, Steps, Workload, eventually, named};
 
-/// Silence after which a voter counts as dead here, in seconds; 30 by default, which would make the test wait.
+/// How many seconds a voter must be unreachable to count as dead. The default of 30 would slow the test down.
 const DEAD_SECONDS: u64 = 6;
 
 /// The node that may never vote.
@@ -15,28 +15,28 @@ const NEVER: &str = "n5";
 const REPLACED: Duration = Duration::from_secs(60);
 
 #[test]
-fn a_dead_voter_is_replaced_by_a_standby_and_who_may_never_vote_does_not() {
+fn standby_replaces_dead_voter() {
     let mut group = Group::start().unwrap();
     let workload = group.cluster.work(Load::default()).unwrap();
     let mut steps = Steps::new();
-    steps.step("of five members, one of which may never vote, three vote and one stands by", || {
+    steps.step("of five members, one with --voter never, three are voters and one is a standby", || {
         group.shows(&["n1", "n2", "n3"], &["n4"])
     });
-    steps.step("a follower dies: the standby votes in its place", || {
+    steps.step("a follower dies: the standby replaces it", || {
         let leader = group.cluster.leader()?;
         let dead = (0..3).find(|node| *node != leader).unwrap_or_default();
         group.replaced(dead, 3)?;
         goes_on(&workload)?;
         group.returns(dead)
     });
-    steps.step("the leader dies: another leads, and what returned as a standby votes in its place", || {
+    steps.step("the leader dies: another node takes over, and the returned standby becomes a voter", || {
         let leader = group.cluster.leader()?;
         let standby = group.standby()?;
         group.replaced(leader, standby)?;
         goes_on(&workload)?;
         group.returns(leader)
     });
-    steps.step("a voter that is replaced while it is off returns as a worker, and serves the newest state", || {
+    steps.step("a voter that is replaced while it is down returns as a worker, and serves the newest state", || {
         let dead = group.follower()?;
         let standby = group.standby()?;
         group.replaced(dead, standby)?;
@@ -49,7 +49,7 @@ fn a_dead_voter_is_replaced_by_a_standby_and_who_may_never_vote_does_not() {
     steps.end();
 }
 
-/// Five nodes with settings of their own.
+/// Five nodes with custom settings.
 struct Group {
     cluster: Cluster,
     settings: String,
@@ -73,10 +73,10 @@ impl Group {
         Ok(Self { cluster, settings })
     }
 
-    /// All that run come to show these voters and standbys.
+    /// Waits until all running nodes report these voters and standbys.
     fn shows(&self, voters: &[&str], standbys: &[&str]) -> Result<()> {
         for node in self.cluster.nodes.iter().filter(|node| node.runs()) {
-            eventually(&format!("the quorum, as {} sees it", node.name), REPLACED, || {
+            eventually(&format!("the expected quorum according to {}", node.name), REPLACED, || {
                 let status = node.status()?;
                 let (voting, standing) = (named(&status, "voter"), named(&status, "standby"));
                 ensure!(voting == voters && standing == standbys, "voters {voting:?}, standbys {standing:?}");
@@ -100,7 +100,7 @@ impl Group {
         (0..self.cluster.nodes.len()).find(follows).ok_or_else(|| anyhow::anyhow!("voters are {voters:?}"))
     }
 
-    /// It comes back with `--voter never`. Its own log still names it a voter, or at most a standby.
+    /// Restarts a node with `--voter never`, although its own log still lists it as a voter or standby.
     fn returns_as_worker(&mut self, node: usize) -> Result<()> {
         let leader = self.cluster.leader()?;
         let voters = named(&self.cluster.nodes[leader].status()?, "voter");
@@ -108,11 +108,11 @@ impl Group {
         self.cluster.nodes[node].launch(Launch::Up, &format!("{} --voter never", self.settings))?;
         self.shows(&voters.iter().map(String::as_str).collect::<Vec<_>>(), &[])?;
         let kubectl = self.cluster.newest(node);
-        eventually("a read through it", REPLACED, || kubectl.prints("get configmap later -n default", "", &["later"]))?;
+        eventually("a read through the node", REPLACED, || kubectl.prints("get configmap later -n default", "", &["later"]))?;
         Ok(())
     }
 
-    /// Kills a voter: `next` votes instead, and the dead one has no part any more.
+    /// Kills a voter and checks that `next` replaces it and that the dead node loses its role.
     fn replaced(&mut self, dead: usize, next: usize) -> Result<()> {
         let running = self.cluster.leader()?;
         let gone = self.cluster.nodes[dead].name.clone();
@@ -127,20 +127,20 @@ impl Group {
         Ok(())
     }
 
-    /// It comes back and stands by; the quorum rests as it is.
+    /// Restarts a node and checks that it becomes a standby without changing the voters.
     fn returns(&mut self, node: usize) -> Result<()> {
         let running = self.cluster.leader()?;
         let before = named(&self.cluster.nodes[running].status()?, "voter");
         let back = &mut self.cluster.nodes[node];
         back.launch(Launch::Up, &self.settings)?;
-        back.says("goes on in its cluster")?;
+        back.says("restarted as a member")?;
         back.ready()?;
         let name = back.name.clone();
         self.shows(&before.iter().map(String::as_str).collect::<Vec<_>>(), &[&name])
     }
 }
 
-/// Writes are acknowledged.
+/// Waits for an acknowledged write.
 fn goes_on(workload: &Workload) -> Result<()> {
     let since = Instant::now();
     eventually("writes", REPLACED, || {

@@ -1,4 +1,4 @@
-//! What nodes keep of their past, from any node: logs of pods that are gone, lines as they are written, and what a pod used.
+//! Tests the monitoring history from any node: logs of deleted pods, live log streams and pod metrics.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use cluster::{Row, Sandbox, Steps, becomes, eventually, refuses, row, with};
 
 const PODS: &str = include_str!("watching/pods.yaml");
 
-/// A listing a minute and what a busy machine adds: figures are taken twice a minute.
+/// How long metrics may take to appear on a busy machine. They are sampled twice a minute.
 const TAKEN: Duration = Duration::from_secs(60);
 
 const GONE: &[Row] = &[
@@ -17,7 +17,7 @@ const GONE: &[Row] = &[
     row("delete pod gone", &["deleted"]),
 ];
 
-/// As Grafana asks, and as those who may read less.
+/// Queries as Grafana sends them, and as restricted users.
 const ASKED: &[Row] = &[
     row("get --raw /mesh/loki/api/v1/labels", &["\"app\"", "\"namespace\""]),
     row("get --raw /mesh/loki/api/v1/label/app/values", &["\"gone\"", "\"talks\""]),
@@ -38,7 +38,7 @@ const ASKED: &[Row] = &[
     refuses("get --raw /mesh/prometheus/api/v1/query?query=up --as=jane", "", &["cannot list resource"]),
 ];
 
-/// Events that the state has no more, and what objects say.
+/// Events that were deleted from the API, and state metrics.
 const TOLD: &[Row] = &[
     becomes("get events --field-selector involvedObject.name=gone", &["Started"]),
     row("delete events --all", &["deleted"]),
@@ -58,7 +58,7 @@ fn search(sandbox: &Sandbox) -> Result<()> {
         let program = program.arg("--kubeconfig").arg(sandbox.kubeconfig(&node));
         program.run()?.prints(&["gone/main order 17 is paid\ngone/main order 18 is paid\n", "!order 16"])?;
     }
-    // Without a kubeconfig this machine's node is asked.
+    // Without a kubeconfig, the command queries the local node.
     let alone = sandbox.on("node-1", "logs --tail 1 --pod gone -o json").env("HOME", "/nowhere").env("KUBECONFIG", "");
     alone.run()?.prints(&["\"order 20 is paid\""]).map(drop)
 }
@@ -69,7 +69,7 @@ fn follow(sandbox: &Sandbox) -> Result<()> {
     let first = follows.says("\"pod\":\"talks\"")?;
     for _ in 0..3 {
         let next = follows.says("\"pod\":\"talks\"")?;
-        ensure!(first != next, "{next} again");
+        ensure!(first != next, "{next} was repeated");
     }
     Ok(())
 }
@@ -81,22 +81,22 @@ fn figures(sandbox: &Sandbox) -> Result<()> {
     for node in sandbox.names() {
         let asked = format!("get --raw '/mesh/prometheus/api/v1/query_range?{range}'");
         let expect = ["\"metric\":{\"pod\":\"talks\"}", "!warnings"];
-        eventually("figures of a pod", TAKEN, || sandbox.newest(&node).prints(&asked, "", &expect))?;
+        eventually("the pod's metrics", TAKEN, || sandbox.newest(&node).prints(&asked, "", &expect))?;
     }
     Ok(())
 }
 
 #[test]
-fn the_past_of_all_nodes_is_read_from_any() {
+fn any_node_serves_monitoring_history() {
     let sandbox = Sandbox::start("watching", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
     let rows = |rows: &[Row]| rows.iter().try_for_each(|row| row.run(&kubectl, "default"));
     let mut steps = Steps::new();
-    steps.step("a pod has written and is gone, another goes on", || rows(GONE));
-    steps.step("logs of the one that is gone are found by label and text, from any node", || search(&sandbox));
+    steps.step("one pod has logged and is deleted, and another keeps running", || rows(GONE));
+    steps.step("the deleted pod's logs are found by label and text, from any node", || search(&sandbox));
     steps.step("lines are followed as they are written", || follow(&sandbox));
-    steps.step("Grafana is answered, and nobody reads what he may not", || rows(ASKED));
-    steps.step("events outlive their hour, and objects are told as figures", || rows(TOLD));
-    steps.step("any node tells what a pod used", || figures(&sandbox));
+    steps.step("Grafana's queries work and are authorized", || rows(ASKED));
+    steps.step("Events outlive their TTL, and objects are exposed as metrics", || rows(TOLD));
+    steps.step("any node reports a pod's resource usage", || figures(&sandbox));
     steps.end();
 }

@@ -1,7 +1,9 @@
-//! A small driver of storage for tests: its volumes are folders that all nodes share. It registers itself as node-driver-registrar does,
-//! and writes down each call that it answers. Spec: <https://github.com/container-storage-interface/spec/blob/master/spec.md>.
+//! A minimal CSI driver for tests. Its volumes are directories that all nodes share. It registers itself like
+//! node-driver-registrar and logs the calls it handles.
+//! Spec: <https://github.com/container-storage-interface/spec/blob/master/spec.md>.
 //!
-//! It is strict where a real one is: what is published must be staged, and its place must lie where it sees it.
+//! Like a real driver, it requires that a volume is staged before it is published, and that the target path is visible
+//! to it.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -26,22 +28,22 @@ mod wire;
 /// The driver's name.
 const NAME: &str = "csi.mesh.test";
 
-/// Its folder on each node, as its manifest mounts it.
+/// The plugin directory, as mounted by the manifest.
 const PLUGIN: &str = "/plugin";
 
-/// Where it registers.
+/// The registration directory.
 const REGISTRY: &str = "/registration";
 
-/// Where a kubelet finds its socket.
+/// The socket's path as the kubelet sees it.
 const ENDPOINT: &str = "/var/lib/kubelet/plugins/csi.mesh.test/csi.sock";
 
-/// What it does by the words in its arguments.
+/// The driver's settings.
 #[derive(Debug)]
 struct Driver {
     node: String,
-    /// Volumes are staged first.
+    /// Whether volumes are staged before they are published.
     stages: bool,
-    /// Most volumes of a node; 0 is no bound.
+    /// The maximum number of volumes per node, or 0 for no limit.
     volumes_max: i64,
 }
 
@@ -63,11 +65,11 @@ async fn main() -> Result<()> {
         () = serve(registry, driver) => {}
         _ = end.recv() => {}
     }
-    // That it is gone is told by this alone.
+    // Removing the socket is what deregisters the driver.
     Ok(std::fs::remove_file(place)?)
 }
 
-/// In place of what a driver before it left.
+/// Binds a socket, replacing a stale one.
 fn listen(socket: &Path) -> Result<UnixListener> {
     if std::fs::symlink_metadata(socket).is_ok_and(|known| known.file_type().is_socket()) {
         std::fs::remove_file(socket)?;
@@ -134,7 +136,7 @@ where
     let once = tower::service_fn(move |asked: tonic::Request<Q>| {
         let answered = method.take().map(|method| method(asked.into_inner()));
         async move {
-            let answered = answered.ok_or_else(|| Status::internal("it was asked twice"))?;
+            let answered = answered.ok_or_else(|| Status::internal("the handler was called twice"))?;
             answered.await.map(tonic::Response::new)
         }
     });
@@ -142,13 +144,13 @@ where
     tonic::server::Grpc::new(codec).unary(once, request).await
 }
 
-/// Writes a line into the node's journal, which a test reads.
+/// Appends a line to the node's journal, which tests read.
 fn note(line: &str) {
     println!("{line}");
     let journal = PathBuf::from(PLUGIN).join("journal");
     let file = std::fs::OpenOptions::new().create(true).append(true).open(journal);
     let written = file.and_then(|mut file| writeln!(file, "{line}"));
     if let Err(error) = written {
-        eprintln!("no journal: {error}");
+        eprintln!("cannot write the journal: {error}");
     }
 }

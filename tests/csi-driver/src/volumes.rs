@@ -1,4 +1,4 @@
-//! Volumes as folders of `/data`, mounted where a kubelet wants them. Each call may come twice.
+//! Volumes as directories under `/data`, bind-mounted at the kubelet's paths. All calls are idempotent.
 
 use std::fs;
 use std::path::Path;
@@ -10,10 +10,10 @@ use tonic::Status;
 use crate::note;
 use crate::wire::{At, Empty, Grow, Grown, Publish, Stage, Statistics, Usage};
 
-/// Where kubelets want volumes, as the driver's manifest mounts it.
+/// The kubelet's directory, as mounted by the manifest.
 const KUBELET: &str = "/var/lib/kubelet";
 
-/// While this file is there, nothing is published.
+/// Publishing blocks while this file exists.
 const HOLD: &str = "/data/hold";
 
 pub(crate) fn stage(asked: Stage) -> Result<Empty, Status> {
@@ -72,7 +72,7 @@ pub(crate) fn grow(asked: Grow) -> Result<Grown, Status> {
     Ok(Grown { bytes })
 }
 
-/// Sorted, so that a test can look for them.
+/// Formats the entries in sorted order, so that tests can match them.
 fn texts(all: &std::collections::HashMap<String, String>) -> Vec<String> {
     let mut texts: Vec<String> = all.iter().map(|(key, value)| format!("{key}={value}")).collect();
     texts.sort();
@@ -92,7 +92,7 @@ fn is_mounted(path: &str) -> bool {
 
 fn mounted(source: &str, target: &str, read_only: bool) -> Result<Empty, Status> {
     if !target.starts_with(KUBELET) {
-        return Err(Status::invalid_argument(format!("{target} is nowhere that this driver sees")));
+        return Err(Status::invalid_argument(format!("{target} is not visible to this driver")));
     }
     if is_mounted(target) {
         note(&format!("again {target}"));
@@ -108,7 +108,7 @@ fn mounted(source: &str, target: &str, read_only: bool) -> Result<Empty, Status>
     Ok(Empty {})
 }
 
-/// Any device will do: a test looks whether it is there.
+/// Mounts an arbitrary device. Tests only check that it exists.
 fn device(target: &str) -> Result<Empty, Status> {
     if !is_mounted(target) {
         fs::write(target, "")?;

@@ -1,4 +1,4 @@
-//! The messages that the driver understands, by the numbers of the public interfaces.
+//! The protobuf messages that the driver uses, with the field numbers of the public APIs.
 //! Spec: <https://github.com/container-storage-interface/spec/blob/master/csi.proto>,
 //! <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/pluginregistration/v1/api.proto>.
 
@@ -93,7 +93,7 @@ pub(crate) struct Stage {
     pub(crate) secrets: HashMap<String, String>,
 }
 
-/// Of a volume and one path, as most questions are.
+/// A volume and a path, the shape of most requests.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct At {
     #[prost(string, tag = "1")]

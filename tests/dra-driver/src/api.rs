@@ -1,4 +1,4 @@
-//! Asks the cluster's API as the pod's own account. Main function: [`ask`].
+//! A minimal API client that uses the pod's ServiceAccount.
 //! Spec: <https://kubernetes.io/docs/tasks/run-application/access-api-from-pod/>.
 
 use std::path::Path;
@@ -14,10 +14,10 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// Where a pod has its account.
+/// The directory of the ServiceAccount's credentials.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// The answer to one request, whatever it says.
+/// Sends a request and returns the JSON body, whatever the status code.
 pub(crate) async fn ask(method: &str, path: &str, body: Option<&Value>) -> Result<Value> {
     let account = Path::new(ACCOUNT);
     let mut roots = RootCertStore::empty();
@@ -29,7 +29,7 @@ pub(crate) async fn ask(method: &str, path: &str, body: Option<&Value>) -> Resul
     let tls = Arc::new(tls.with_root_certificates(roots).with_no_client_auth());
     let [host, port] =
         ["KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT"].map(|name| std::env::var(name).unwrap_or_default());
-    let stream = TcpStream::connect((host.as_str(), port.parse()?)).await.context("the API does not listen")?;
+    let stream = TcpStream::connect((host.as_str(), port.parse()?)).await.context("cannot connect to the API server")?;
     let stream = TlsConnector::from(tls).connect(ServerName::try_from("kubernetes.default.svc")?, stream).await?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     tokio::spawn(connection);

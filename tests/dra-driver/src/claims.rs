@@ -1,4 +1,4 @@
-//! Claims on this node: which devices each has is described by a file. Each call may come twice.
+//! Prepares claims by writing a CDI file for each. All calls are idempotent.
 //! Spec: <https://github.com/cncf-tags/container-device-interface/blob/main/SPEC.md>.
 
 use std::fs;
@@ -10,7 +10,7 @@ use tonic::Status;
 use crate::wire::{Asked, Claim, Device, Gone, Prepared, Ready, Unprepared};
 use crate::{Driver, api, note};
 
-/// Where nodes look for descriptions of devices.
+/// The directory of CDI files.
 const CDI: &str = "/var/run/cdi";
 
 pub(crate) async fn prepare(driver: &Driver, asked: Asked) -> Result<Prepared, Status> {
@@ -41,12 +41,12 @@ fn file(driver: &Driver, claim: &Claim) -> PathBuf {
     Path::new(CDI).join(format!("{}-claim_{}.json", driver.name, claim.uid))
 }
 
-/// Describes what a claim has of this node's devices.
+/// Writes the CDI file for a claim's devices, and returns those devices.
 async fn devices(driver: &Driver, claim: &Claim) -> anyhow::Result<Vec<Device>> {
     let Claim { namespace, name, uid } = claim;
     let path = format!("/apis/resource.k8s.io/v1/namespaces/{namespace}/resourceclaims/{name}");
     let object = api::ask("GET", &path, None).await?;
-    anyhow::ensure!(object["metadata"]["uid"] == uid.as_str(), "it is another claim: {object}");
+    anyhow::ensure!(object["metadata"]["uid"] == uid.as_str(), "the claim has another UID: {object}");
     let results = object.pointer("/status/allocation/devices/results").and_then(Value::as_array);
     let own = results.into_iter().flatten().filter(|one| one["driver"] == driver.name.as_str());
     let (mut devices, mut described) = (Vec::new(), Vec::new());

@@ -1,5 +1,6 @@
-//! A small driver of devices for tests: its GPUs are `/dev/null` under other names. It publishes them, registers itself, and writes down
-//! each claim that it is asked about. Spec: <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/dra/v1/api.proto>.
+//! A minimal DRA driver for tests. Its GPUs are `/dev/null` under other names. It publishes them, registers itself and
+//! logs each claim that it prepares or unprepares.
+//! Spec: <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/dra/v1/api.proto>.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -23,10 +24,10 @@ mod api;
 mod claims;
 mod wire;
 
-/// Its folder on each node, as its manifest mounts it.
+/// The plugin directory, as mounted by the manifest.
 const PLUGIN: &str = "/plugin";
 
-/// Where it registers.
+/// The registration directory.
 const REGISTRY: &str = "/registration";
 
 #[derive(Debug)]
@@ -49,11 +50,11 @@ async fn main() -> Result<()> {
         () = serve(registry, driver) => {}
         _ = end.recv() => {}
     }
-    // That it is gone is told by this alone.
+    // Removing the socket is what deregisters the driver.
     Ok(std::fs::remove_file(place)?)
 }
 
-/// Tells the cluster of the node's devices, in place of what it was told before.
+/// Publishes the node's devices, replacing the previous ResourceSlice.
 async fn publish(driver: &Driver, count: usize) -> Result<()> {
     let device = |at: usize| {
         let attributes = json!({ "index": { "int": at }, "model": { "string": "LATEST-GPU-MODEL" }, "driverVersion": { "version": "1.0.0" } });
@@ -72,7 +73,7 @@ async fn publish(driver: &Driver, count: usize) -> Result<()> {
     Ok(())
 }
 
-/// In place of what a driver before it left.
+/// Binds a socket, replacing a stale one.
 fn listen(socket: &Path) -> Result<UnixListener> {
     if std::fs::symlink_metadata(socket).is_ok_and(|known| known.file_type().is_socket()) {
         std::fs::remove_file(socket)?;
@@ -126,7 +127,7 @@ where
     let once = tower::service_fn(move |asked: tonic::Request<Q>| {
         let answered = method.take().map(|method| method(asked.into_inner()));
         async move {
-            let answered = answered.ok_or_else(|| Status::internal("it was asked twice"))?;
+            let answered = answered.ok_or_else(|| Status::internal("the handler was called twice"))?;
             answered.await.map(tonic::Response::new)
         }
     });
@@ -134,13 +135,13 @@ where
     tonic::server::Grpc::new(codec).unary(once, request).await
 }
 
-/// Writes a line into the node's journal, which a test reads.
+/// Appends a line to the node's journal, which tests read.
 fn note(line: &str) {
     println!("{line}");
     let journal = PathBuf::from(PLUGIN).join("journal");
     let file = std::fs::OpenOptions::new().create(true).append(true).open(journal);
     let written = file.and_then(|mut file| writeln!(file, "{line}"));
     if let Err(error) = written {
-        eprintln!("no journal: {error}");
+        eprintln!("cannot write the journal: {error}");
     }
 }

@@ -1,11 +1,11 @@
-//! The messages that the driver understands, by the numbers of the public interfaces.
+//! The protobuf messages that the driver uses, with the field numbers of the public API.
 //! Spec: <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/dra/v1/api.proto>.
 
 use std::collections::HashMap;
 
 use prost::Message;
 
-/// Asks to make claims ready, or to put them away.
+/// A request to prepare or unprepare claims.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Asked {
     #[prost(message, repeated, tag = "1")]
@@ -22,7 +22,7 @@ pub(crate) struct Claim {
     pub(crate) name: String,
 }
 
-/// By the claims' uids.
+/// The results of preparing, by claim UID.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Prepared {
     #[prost(map = "string, message", tag = "1")]
@@ -49,7 +49,7 @@ pub(crate) struct Device {
     pub(crate) cdi: Vec<String>,
 }
 
-/// By the claims' uids.
+/// The results of unpreparing, by claim UID.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Unprepared {
     #[prost(map = "string, message", tag = "1")]

@@ -1,8 +1,9 @@
-//! Fuzz targets: every parser that reads what anybody may send, or what a disk may have damaged. Each is a plain function of bytes that must
-//! return, whatever they are: [`TARGETS`].
+//! Fuzz targets for every parser that reads untrusted input or possibly corrupt disk data. Each entry of [`TARGETS`] is
+//! a function of bytes that must return for any input.
 //!
-//! [`run`] feeds a target with mutations of its seeds, the same for the same start. It follows no coverage: a fuzzer that does takes the functions
-//! as they are. Leaves out what is others' own: TLS, QUIC and HTTP below our handlers (rustls, quinn, hyper), and gossip's messages (chitchat).
+//! [`run`] feeds a target deterministic mutations of its seeds. It is not coverage-guided, but a guided fuzzer can call
+//! the same functions. Third-party parsers are not covered: TLS, QUIC and HTTP below our handlers (rustls, quinn,
+//! hyper), and gossip messages (chitchat).
 
 mod mutate;
 mod targets;
@@ -12,27 +13,27 @@ use std::time::{Duration, Instant};
 
 pub use targets::TARGETS;
 
-/// Executions between two looks at the clock.
+/// The number of executions between clock checks.
 const STRIDE: usize = 16;
 
-/// Bytes of a bad input that are shown.
+/// The number of bytes of a failing input that are printed.
 const SHOWN: usize = 4096;
 
-/// One parser.
+/// A fuzz target.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
-    /// Its name.
+    /// The target's name.
     pub name: &'static str,
-    /// Reads the bytes. It may refuse them, not panic, hang, or take memory without bound.
+    /// Parses the bytes. It may reject them, but must not panic, hang or use unbounded memory.
     pub run: fn(&[u8]),
-    /// Sound inputs to begin with.
+    /// Returns valid inputs to start from.
     pub seeds: fn() -> Vec<Vec<u8>>,
 }
 
-/// Runs the seeds, then mutations of them for this time. Returns the number of executions.
+/// Runs the seeds, then mutations of them for `time`. Returns the number of executions.
 ///
 /// # Panics
-/// As the target does, after telling the input.
+/// If the target panics, prints the input and resumes the panic.
 pub fn run(target: &Target, start: u64, time: Duration) -> u64 {
     let (seeds, began) = ((target.seeds)(), Instant::now());
     let mut count = 0;

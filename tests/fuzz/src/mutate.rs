@@ -1,18 +1,18 @@
-//! Mutations of seeds, in an order that a number decides. Main type: [`Mutations`].
+//! Deterministic mutation of seed inputs.
 
-/// Bytes that an input may grow to.
+/// The maximum size of an input.
 const INPUT_BYTES_MAX: usize = 8192;
 
-/// Changes made to one input, at most.
+/// The maximum number of mutations per input.
 const CHANGES_MAX: u64 = 6;
 
-/// Inputs made from one another before a seed is taken anew.
+/// The average number of inputs derived from one another before restarting from a seed.
 const CHAIN: u64 = 8;
 
-/// Values at the edge of what integers hold.
+/// Integer boundary values.
 const EDGES: [u64; 9] = [0, 1, 0x7f, 0x80, 0xff, 0x7fff_ffff, 0xffff_ffff, 0x7fff_ffff_ffff_ffff, u64::MAX];
 
-/// Makes one input after the other.
+/// A generator of mutated inputs.
 #[derive(Debug)]
 pub(crate) struct Mutations {
     state: u64,
@@ -21,13 +21,13 @@ pub(crate) struct Mutations {
 }
 
 impl Mutations {
-    /// Begins at a number.
+    /// Creates a generator with this random seed.
     pub(crate) fn new(start: u64, mut seeds: Vec<Vec<u8>>) -> Self {
         seeds.push(Vec::new());
         Self { state: start, seeds, input: Vec::new() }
     }
 
-    /// The next input.
+    /// Returns the next input.
     pub(crate) fn next(&mut self) -> &[u8] {
         if self.below(CHAIN) == 0 {
             let seed = self.index(self.seeds.len());
@@ -66,7 +66,7 @@ impl Mutations {
         }
     }
 
-    /// A number of one to eight bytes, either end first, over what is there.
+    /// Overwrites one to eight bytes with a boundary value, in either byte order.
     fn number(&mut self, at: usize) {
         let (edge, width) = (EDGES[self.index(EDGES.len())], 1 << self.below(4));
         let bytes = if self.below(2) == 0 { edge.to_le_bytes() } else { edge.to_be_bytes() };
@@ -95,7 +95,7 @@ impl Mutations {
         self.below(length as u64) as usize
     }
 
-    /// A number below this one, which is not 0.
+    /// Returns a random number below `limit`, which must not be 0.
     fn below(&mut self, limit: u64) -> u64 {
         self.draw() % limit
     }
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_start_gives_the_same_inputs() {
+    fn same_start_gives_same_inputs() {
         let inputs = |start| {
             let mut mutations = Mutations::new(start, vec![b"a seed".to_vec(), vec![0; 100]]);
             (0..1000).map(|_| mutations.next().to_vec()).collect::<Vec<_>>()

@@ -48,17 +48,17 @@ pub const TARGETS: &[Target] = &[
     past::QUERIES,
 ];
 
-/// Texts as inputs.
+/// Converts strings to inputs.
 fn texts(texts: &[&str]) -> Vec<Vec<u8>> {
     texts.iter().map(|text| text.as_bytes().to_vec()).collect()
 }
 
-/// Whatever the bytes are, as text.
+/// Converts arbitrary bytes to text, lossily.
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Runs what never waits for anything but bytes that are there.
+/// Runs a future that only reads bytes already in memory.
 fn wait<T>(future: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     runtime.expect("a runtime without drivers").block_on(future)

@@ -1,14 +1,14 @@
-//! Every fuzz target, for a moment. `FUZZ_SECONDS` gives each that long, `FUZZ_START` begins elsewhere.
+//! Runs every fuzz target briefly. `FUZZ_SECONDS` sets the time per target and `FUZZ_START` the random seed.
 
 use std::time::Duration;
 
 use fuzz::{TARGETS, run};
 
-/// What each target gets: enough for what breaks at once, some seconds for all.
+/// The default time per target. It catches shallow bugs and keeps the total to a few seconds.
 const MOMENT: Duration = Duration::from_millis(300);
 
 fn setting(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number")))
+    std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! kube-rs, as people write controllers with it: watcher, reflector, controller, finalizer, streams. What kubectl and the Python
-//! client show is in `tests/cluster`.
+//! Tests kube-rs as controllers use it: watcher, reflector, controller, finalizer and streams. The kubectl and Python
+//! client tests are in `tests/cluster`.
 
 #[path = "clients/controller.rs"]
 mod controller;
@@ -22,9 +22,9 @@ use tokio::time::timeout;
 /// How long a step may take on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Runs a step that waits for what it is told.
+/// Runs an async step with a timeout.
 fn run(runtime: &tokio::runtime::Runtime, step: impl Future<Output = Result<()>>) -> Result<()> {
-    runtime.block_on(async { timeout(LIMIT, step).await.context("it takes too long")? })
+    runtime.block_on(async { timeout(LIMIT, step).await.context("the step timed out")? })
 }
 
 async fn client(sandbox: &Sandbox) -> Result<Client> {
@@ -39,20 +39,20 @@ fn kube_rs_works() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let client = runtime.block_on(client(&sandbox)).unwrap();
     let mut steps = Steps::new();
-    steps.step("a watcher tells of all there is, listed in pages or streamed, and of each change after it", || {
+    steps.step("a watcher yields all objects, paged or streamed, and then each change", || {
         run(&runtime, watching::watched(&client))
     });
-    steps.step("a watcher of metadata sees nothing else", || run(&runtime, watching::metadata(&client)));
-    steps.step("a reflector holds what the API holds", || run(&runtime, watching::reflected(&client)));
-    steps.step("a controller makes what an object is to own, repairs it, and cleans up behind its finalizer", || {
+    steps.step("a metadata watcher sees only metadata", || run(&runtime, watching::metadata(&client)));
+    steps.step("a reflector's store matches the API", || run(&runtime, watching::reflected(&client)));
+    steps.step("a controller creates and repairs an owned object, and cleans up with its finalizer", || {
         run(&runtime, controller::reconciles(&client))
     });
-    steps.step("an operator brings its own kind, leads alone, and cleans up", || {
+    steps.step("an operator installs its CRD, wins the election, and cleans up", || {
         run(&runtime, operator::works(&client))
     });
-    steps.step("events of a recorder become a series", || run(&runtime, controller::events(&client)));
+    steps.step("a recorder's Events become a series", || run(&runtime, controller::events(&client)));
     steps.step("exec, logs, port-forward and eviction of a pod", || run(&runtime, pods::streams(&client)));
     steps.step("a deployment is scaled through its subresource", || run(&runtime, pods::scale(&client)));
-    steps.step("refusals are typed", || run(&runtime, watching::refusals(&client)));
+    steps.step("API errors are typed", || run(&runtime, watching::refusals(&client)));
     steps.end();
 }

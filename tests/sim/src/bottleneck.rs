@@ -1,7 +1,7 @@
-//! A link of limited bandwidth. Main type: [`Bottleneck`].
+//! A link of limited bandwidth.
 //!
-//! Like QUIC, the sender serves its streams in turn, one packet each, and keeps the router's queue full. A small message
-//! therefore waits for that queue, but not for the other streams' backlogs.
+//! Like QUIC, the sender serves its streams in turn, one packet each, and keeps the router's queue full. A small
+//! message therefore waits for that queue, but not for the other streams' backlogs.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -13,10 +13,10 @@ const PACKET_BYTES: usize = 1200;
 /// Bytes of headers that each packet adds.
 const HEADER_BYTES: usize = 80;
 
-/// How long the router's queue is when it is full: a home router with bufferbloat.
+/// The delay of the router's queue when it is full: a home router with bufferbloat.
 const QUEUE: Duration = Duration::from_millis(400);
 
-/// One direction of a thin link.
+/// One direction of a slow link.
 #[derive(Debug)]
 pub(crate) struct Bottleneck {
     bytes_per_second: u32,
@@ -39,7 +39,7 @@ impl Bottleneck {
         }
     }
 
-    /// The next packet and the time at which it leaves the router, unless the router's queue is full.
+    /// Returns the next packet and the time at which it leaves the router, unless the router's queue is full.
     pub(crate) fn pop(&mut self, now: Duration) -> Option<(Duration, Cargo)> {
         if self.free_at >= now + QUEUE {
             return None;

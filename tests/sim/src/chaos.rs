@@ -1,4 +1,4 @@
-//! Carries faults out on the simulated machines and network, and takes them back. Main type: [`Chaos`].
+//! Injects faults into the simulated machines and network, and reverts them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,17 +8,17 @@ use std::{
 
 use crate::{disk::Machine, fault::Act, hosts::Hosts, trace, weather::Weather};
 
-/// Longest time that a message takes on a healthy path, to be rounded up to the next step.
+/// Maximum latency of a healthy path, rounded up to the next step.
 pub(crate) const LATENCY: Duration = Duration::from_millis(12);
 
-/// A torn write ends the node by itself; after this time it is down in any case.
+/// A torn write stops the node by itself. After this time it is stopped regardless.
 const TEARING: Duration = Duration::from_millis(300);
 
-/// How long all nodes must have been up when a disk is put back, so that the others know how far it had come; and where all
-/// restart with it, so that they have written it down. What is younger may be forgotten unnoticed.
+/// How long all nodes must have been up before a disk is rolled back, so that its peers know its position. The second
+/// value applies if they all restart too, and must have persisted it. More recent promises may be lost unnoticed.
 const KNOWN: (Duration, Duration) = (Duration::from_millis(2500), Duration::from_secs(7));
 
-/// What follows a fault later.
+/// A scheduled follow-up of a fault.
 #[derive(Clone, Copy, Debug)]
 enum Later {
     Up(u64),
@@ -32,24 +32,24 @@ enum Later {
     Rewind(u64, Duration, bool),
 }
 
-/// Which faults are in force, what is to follow, and what has been.
+/// The active faults, their scheduled follow-ups, and counts.
 pub(crate) struct Chaos<'a> {
     machines: &'a BTreeMap<u64, Arc<Machine>>,
     weather: &'a Weather,
-    /// Called when a node is gone.
+    /// Called when a node stops.
     gone: Box<dyn Fn(u64) + 'a>,
-    /// Whether the others have all that this machine's disk holds, so that it may be lost.
+    /// Returns whether the other nodes hold everything on this machine's disk, so that it may be lost.
     spare: Box<dyn Fn(u64) -> bool + 'a>,
-    /// Whether all followers have all of the log.
+    /// Returns whether all followers have the whole log.
     whole: Box<dyn Fn() -> bool + 'a>,
     down: BTreeSet<u64>,
-    /// When a node came up last.
+    /// When a node last started.
     last_up: Duration,
-    /// When a disk was copied that is to be put back to this state.
+    /// When each disk was copied for a later rollback.
     copied: BTreeMap<u64, Duration>,
     later: BTreeMap<(Duration, u64), Later>,
     placed: u64,
-    /// How often each kind of fault happened.
+    /// Number of faults of each kind.
     pub(crate) counts: BTreeMap<&'static str, u64>,
 }
 
@@ -82,7 +82,7 @@ impl<'a> Chaos<'a> {
         self.later.insert((at, self.placed), what);
     }
 
-    /// Begins a fault.
+    /// Starts a fault.
     pub(crate) fn perform(&mut self, sim: &mut Hosts<'_>, act: &Act) {
         tracing::info!(at = ?sim.elapsed(), ?act, "fault");
         trace::note("fault", (sim.elapsed(), act));
@@ -173,14 +173,14 @@ impl<'a> Chaos<'a> {
         }
     }
 
-    /// Does what is due by now.
+    /// Runs the follow-ups that are due.
     pub(crate) fn follow_up(&mut self, sim: &mut Hosts<'_>, now: Duration) {
         while let Some(first) = self.later.first_entry().filter(|first| first.key().0 <= now) {
             match first.remove() {
                 Later::Up(id) => {
                     self.down.remove(&id);
                     self.last_up = now;
-                    sim.start(id).expect("a runtime needs nothing that the system may refuse");
+                    sim.start(id).expect("building a runtime does not fail");
                 }
                 Later::Down(id, length) => self.end(sim, id, length, Machine::cut_power),
                 Later::Cut(a, b) => both(a, b, |from, to| sim.wire.cut(from, to)),
@@ -199,7 +199,7 @@ impl<'a> Chaos<'a> {
 
     fn rewind(&mut self, sim: &mut Hosts<'_>, id: u64, length: Duration, all: bool) {
         let known = self.last_up + if all { KNOWN.1 } else { KNOWN.0 };
-        // A younger copy, made since for another time, may hold all that the others were told of.
+        // A more recent copy, made for another rollback, may hold everything that the peers know about.
         let old = self.copied.get(&id).is_some_and(|copied| sim.elapsed() >= *copied + KNOWN.1);
         if !old || !self.down.is_empty() || sim.elapsed() < known || !self.is_spare(id) || !(self.whole)() {
             return;
@@ -229,17 +229,17 @@ impl<'a> Chaos<'a> {
         }
     }
 
-    /// Takes all faults back: everything that is down comes up, every path and disk is healthy.
+    /// Reverts all faults: starts every node, and heals every path and disk.
     pub(crate) fn rest(&mut self, sim: &mut Hosts<'_>) {
         while let Some((at, _)) = self.later.keys().next().copied() {
-            self.follow_up(sim, at); // what ends a node places its return
+            self.follow_up(sim, at); // Stopping a node schedules its restart.
         }
         self.heal(sim);
         self.machines.values().for_each(|machine| machine.slow_down(Duration::ZERO));
     }
 }
 
-/// Does something in both directions of a path.
+/// Applies `act` to both directions of a path.
 fn both(a: u64, b: u64, act: impl Fn(u64, u64)) {
     act(a, b);
     act(b, a);

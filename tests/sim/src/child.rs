@@ -1,5 +1,4 @@
-//! One run in a process of its own: its randomness is fixed there (`entropy.c`), and a panic there is a finding here.
-//! Main type: [`Findings`].
+//! Runs a simulation in a child process, where its randomness is fixed (`entropy.c`) and a panic becomes a finding.
 
 use std::{
     num::NonZeroUsize,
@@ -11,26 +10,26 @@ use std::{
 
 use crate::{Plan, Report, invariants, plan::Scenario, recovery::Before};
 
-/// What came of one run.
+/// The result of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// Hash of all that happened.
+    /// A hash of everything that happened.
     pub trace: String,
-    /// Invariants that did not hold: name and complaint, the first found first.
+    /// The violated invariants, as name and message, in the order of detection.
     pub violated: Vec<(String, String)>,
-    /// Figures of the run, for people.
+    /// Human-readable statistics of the run.
     pub summary: String,
-    /// Virtual time that passed, in milliseconds.
+    /// Elapsed virtual time, in milliseconds.
     pub simulated: u64,
 }
 
-/// Parts of a second that the kernel counts the time of processes in, whatever its own tick.
+/// The unit of process CPU times in `/proc`, in ticks per second, regardless of the kernel's own tick rate.
 const USER_HZ: f64 = 100.0;
 
-/// Runs a seed of a scenario by that `sim` binary.
+/// Runs one seed of a scenario with the given `sim` binary.
 ///
 /// # Panics
-/// Where the binary cannot be started.
+/// Panics if the binary cannot be started.
 pub fn run(binary: &Path, seed: u64, scenario: Scenario) -> Findings {
     let mut command = Command::new(binary);
     command.arg(seed.to_string()).arg(scenario.name()).stderr(Stdio::null());
@@ -42,10 +41,10 @@ pub fn run(binary: &Path, seed: u64, scenario: Scenario) -> Findings {
     findings
 }
 
-/// Runs these seeds, one process a core at a time; findings in the order of the seeds.
+/// Runs the seeds with one process per core, and returns the findings sorted by seed.
 ///
 /// # Panics
-/// Where the binary cannot be started.
+/// Panics if the binary cannot be started.
 pub fn run_all(binary: &Path, seeds: &[u64], scenario: Scenario) -> Vec<(u64, Findings)> {
     let next = AtomicUsize::new(0);
     let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
@@ -58,13 +57,14 @@ pub fn run_all(binary: &Path, seeds: &[u64], scenario: Scenario) -> Vec<(u64, Fi
     };
     let mut all: Vec<(u64, Findings)> = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..cores).map(|_| scope.spawn(work)).collect();
-        threads.into_iter().flat_map(|thread| thread.join().expect("no panic but the binary's absence")).collect()
+        threads.into_iter().flat_map(|thread| thread.join().expect("the only possible panic is a missing binary")).collect()
     });
     all.sort_unstable_by_key(|(seed, _)| *seed);
     all
 }
 
-/// One line: how long clusters lived in these runs, and what that cost. Asked by a process whose only children they were.
+/// Summarizes the simulated time and CPU cost of the runs in one line. They must have been this process's only
+/// children.
 #[must_use]
 pub fn account(runs: &[(u64, Findings)]) -> String {
     let lived = Duration::from_millis(runs.iter().map(|(_, findings)| findings.simulated).sum()).as_secs_f64();
@@ -76,8 +76,8 @@ pub fn account(runs: &[(u64, Findings)]) -> String {
     )
 }
 
-/// Seconds of a core that ended children of this process took: `cutime` and `cstime` of proc_pid_stat(5). NaN where the
-/// kernel does not tell.
+/// Returns the CPU seconds of this process's exited children (`cutime` and `cstime` in proc_pid_stat(5)), or NaN if
+/// unavailable.
 fn children_time() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
@@ -85,7 +85,7 @@ fn children_time() -> f64 {
     if times.len() == 2 { times.iter().sum::<f64>() / USER_HZ } else { f64::NAN }
 }
 
-/// The lines that [`print`] writes, read again.
+/// Parses the output of [`print`].
 fn parse(text: &str) -> Findings {
     let mut findings = Findings::default();
     for line in text.lines() {
@@ -103,7 +103,7 @@ fn parse(text: &str) -> Findings {
     findings
 }
 
-/// Runs here, and prints what came of it; returns whether all invariants held. What the binary `sim` does.
+/// Runs a simulation in this process and prints the result. Returns whether all invariants held.
 #[must_use]
 pub fn print(seed: u64, scenario: Scenario) -> bool {
     let report = crate::run(seed, &Plan::of(scenario));

@@ -1,4 +1,4 @@
-//! Clients that write and read registers through one node. Main function: [`work`].
+//! Simulated clients that write and read registers through one node.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,29 +13,29 @@ use crate::{
     history::{Action, History, Value},
 };
 
-/// Registers: few, so that clients meet at them.
+/// Number of registers, few enough that clients contend for them.
 pub const KEYS: u32 = 12;
 
-/// Longest pause between two requests of a client: with nine of them about a dozen requests between two faults. More would
-/// take the time of further faults, and those find more.
+/// Maximum pause between a client's requests. Nine clients then make about a dozen requests between faults. More
+/// requests would cost time that is better spent on more faults.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Where a register is stored.
+/// Returns a register's key.
 pub fn key(register: u32) -> String {
     format!("register/{register}")
 }
 
-/// Counts the writes of a register that were applied.
+/// Returns the name of the counter of a register's applied writes.
 pub fn counter(register: u32) -> String {
     format!("writes/{register}")
 }
 
-/// What a register holds in this view.
+/// Returns a register's value in a view.
 pub fn value(view: &View, register: u32) -> Value {
     view.get(&key(register)).map_or(0, |record| parse(&record.body))
 }
 
-/// The number in a document; 0 where there is none.
+/// Parses a document's number, or returns 0 if it has none.
 pub fn parse(body: &Body) -> Value {
     std::str::from_utf8(&body.head).ok().and_then(|text| text.parse().ok()).unwrap_or(0)
 }
@@ -48,7 +48,7 @@ fn write(register: u32, value: Value) -> Command {
     Command { request: RequestId(u128::from(value)), guards: Vec::new(), ops: vec![put, count] }
 }
 
-/// Writes and reads until its node crashes. `client` is unlike any other of the run, so that values are too.
+/// Writes and reads until the node crashes. `client` is unique in the run, which makes the written values unique.
 pub async fn work(node: Arc<Node>, history: History, client: u32, seed: u64, flaw: Option<Flaw>) {
     let mut rng = StdRng::seed_from_u64(seed);
     for round in 1.. {

@@ -1,27 +1,28 @@
-//! Pure deciders in simulated worlds of their own: no node, no message, only the truth, what each decider is told of it,
-//! and what it makes of that. An hour takes milliseconds. Each world names the invariants that it judges.
+//! Simulations of individual reconcilers against a model, without nodes or messages: only the true state, what each
+//! reconciler observes, and what it decides. An hour takes milliseconds. Each model lists the invariants that it
+//! checks.
 
 use std::time::Duration;
 
 pub mod quorum;
 pub mod withdrawal;
 
-/// How large a world is.
+/// The size of a simulation.
 #[derive(Clone, Copy, Debug)]
 pub struct Size {
-    /// Machines at its beginning.
+    /// Initial number of machines.
     pub nodes: u64,
-    /// How long it lives.
+    /// Simulated duration.
     pub life: Duration,
 }
 
-/// What came of some hours.
+/// Statistics of a simulation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Account {
-    /// Virtual time.
+    /// Elapsed virtual time.
     pub simulated: Duration,
-    /// Faults that happened.
+    /// Number of injected faults.
     pub faults: u64,
-    /// Decisions that were made: a run without any shows nothing.
+    /// Number of decisions. A run without any proves nothing.
     pub decisions: u64,
 }

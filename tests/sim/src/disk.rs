@@ -1,6 +1,7 @@
-//! One node's machine: what survives its crashes, and who it is. Main type: [`Machine`].
+//! One simulated machine: its disk, which survives crashes, and its node identity.
 //!
-//! A machine whose disk was wiped, or found damaged, comes back as another node: its former self had promises to keep.
+//! A machine whose disk was wiped or found corrupted comes back as a new node, because the old one would break its
+//! promises.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -14,48 +15,48 @@ use tokio::{
 };
 use wal::{Disk, DiskError, Faults, Key, KeyId, KeyRing, MemoryDisk, Salts};
 
-/// Longest sync of a healthy disk.
+/// Maximum sync time of a healthy disk.
 const SYNC: Duration = Duration::from_millis(6);
 
-/// How often a clock that goes too fast is put ahead: a tenth of a heartbeat.
+/// Interval at which a fast clock is advanced: a tenth of a heartbeat.
 const DRIFT_PERIOD: Duration = Duration::from_millis(10);
 
-/// Between the ids that one machine has after one another: more than there are machines.
+/// Difference between a machine's successive node IDs. Larger than the number of machines.
 const IDENTITIES: u64 = 16;
 
-/// The machine that a node runs on.
+/// Returns the machine that a node runs on.
 pub fn machine_of(id: NodeId) -> u64 {
     id.0 % IDENTITIES
 }
 
-/// A disk, and the power it depends on.
+/// A simulated machine with its disk, power and clock.
 pub struct Machine {
     disk: Mutex<MemoryDisk>,
-    /// Its present one.
+    /// Its current node ID.
     id: Mutex<NodeId>,
-    /// Its disk holds what nobody wrote, and it has not been wiped since.
+    /// Whether its disk was corrupted and has not been wiped since.
     rotten: Mutex<bool>,
-    /// Its disk says that it has synced, and has not.
+    /// Whether its disk currently ignores syncs.
     lying: Mutex<bool>,
-    /// It has done so, and has not been wiped since.
+    /// Whether its disk has ignored syncs since it was last wiped.
     lied: Mutex<bool>,
-    /// What it knows of the other machines' disks.
+    /// The stored log positions of the other machines.
     paper: Arc<Paper>,
-    /// As it was when it was copied.
+    /// The copy for a later rollback.
     copy: Mutex<Option<(MemoryDisk, Option<Vec<u8>>)>>,
-    /// What its node is since it was put back to an older state.
+    /// The node's recovery stage after a rollback.
     rewound: Mutex<Option<Rewound>>,
     rng: Arc<Mutex<StdRng>>,
     slowness: Arc<Mutex<Duration>>,
-    /// As the node that runs sees it.
+    /// The disk handle of the running node.
     on: Mutex<Option<MemoryDisk>>,
     bug: Option<SeededBug>,
-    /// Bytes that fit, where the disk is full.
+    /// The capacity in bytes, while the disk is full.
     capacity: Mutex<Option<u64>>,
     clock: Clock,
 }
 
-/// What the node of a disk is that was put back to an older state, until it votes again by right.
+/// The stages that a rolled-back node passes until it may vote again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rewound {
     Unnoticed,
@@ -63,7 +64,7 @@ enum Rewound {
     Learner,
 }
 
-/// A small file that is replaced whole or not at all.
+/// A small file that is replaced atomically.
 #[derive(Default)]
 struct Paper(Mutex<Option<Vec<u8>>>);
 
@@ -78,7 +79,7 @@ impl Notes for Paper {
     }
 }
 
-/// By how much the machine's clock is to go ahead of the others.
+/// How far the machine's clock runs ahead of the others.
 #[derive(Debug, Default)]
 struct Clock {
     jump: Mutex<Duration>,
@@ -88,7 +89,7 @@ struct Clock {
 }
 
 impl Machine {
-    /// A new machine with an empty disk whose behaviour follows from `seed` and from which of them it is.
+    /// Creates a machine with an empty disk, whose behavior depends only on `seed` and `number`.
     pub fn new(seed: u64, number: u64, bug: Option<SeededBug>) -> Self {
         let seed = seed << 8 | number;
         let rng = Arc::new(Mutex::new(StdRng::seed_from_u64(seed)));
@@ -110,7 +111,7 @@ impl Machine {
         }
     }
 
-    /// The disk as the machine finds it when the power is on.
+    /// Powers the machine on and returns its storage.
     pub fn power_on(&self) -> Media {
         let (rng, slowness) = (self.rng.clone(), self.slowness.clone());
         let delay = move || *slowness.lock() + SYNC.mul_f64(rng.lock().random());
@@ -135,12 +136,12 @@ impl Machine {
         }
     }
 
-    /// Which node it is now.
+    /// Returns its current node ID.
     pub fn id(&self) -> NodeId {
         *self.id.lock()
     }
 
-    /// The disk is empty, and the machine another node.
+    /// Wipes the disk and gives the machine a new node ID.
     pub fn wipe(&self) {
         let mut id = self.id.lock();
         id.0 += IDENTITIES;
@@ -151,7 +152,7 @@ impl Machine {
         *self.paper.0.lock() = None;
     }
 
-    /// Copies the disk as it is, unless there is a copy. Returns whether there was none.
+    /// Copies the disk unless a copy exists. Returns whether it made one.
     pub fn copy(&self) -> bool {
         let mut copy = self.copy.lock();
         let is_new = copy.is_none();
@@ -159,23 +160,23 @@ impl Machine {
         is_new
     }
 
-    /// The power goes, and the disk is put back to its copy.
+    /// Cuts the power and rolls the disk back to its copy.
     pub fn rewind(&self) {
         self.cut_power();
         if let Some((disk, paper)) = self.copy.lock().take() {
-            disk.power_cut(); // nobody waited for its writes when it was copied
+            disk.power_cut(); // The copy was taken without waiting for pending writes.
             *self.disk.lock() = disk;
             *self.paper.0.lock() = paper;
             *self.rewound.lock() = Some(Rewound::Unnoticed);
         }
     }
 
-    /// Whether its disk was put back, and it does not vote again yet.
+    /// Returns whether its disk was rolled back and it does not vote again yet.
     pub fn is_rewound(&self) -> bool {
         self.rewound.lock().is_some()
     }
 
-    /// Its node says that it must not vote.
+    /// Records that its node has detected the rollback.
     pub fn notice(&self) {
         let mut rewound = self.rewound.lock();
         if *rewound != Some(Rewound::Learner) {
@@ -183,7 +184,7 @@ impl Machine {
         }
     }
 
-    /// The leader has made it a learner.
+    /// Records that the leader has made it a learner.
     pub fn demote(&self) {
         let mut rewound = self.rewound.lock();
         if *rewound == Some(Rewound::Noticed) {
@@ -191,26 +192,27 @@ impl Machine {
         }
     }
 
-    /// All vote. One that was no learner since its disk was put back has no right to.
+    /// Records that all nodes vote. A node that was not a learner since its rollback stays marked, because it must not
+    /// vote.
     pub fn promote(&self) {
         self.rewound.lock().take_if(|state| *state == Rewound::Learner);
     }
 
-    /// The disk is a new one, and the machine the same node.
+    /// Replaces the disk with an empty one, keeping the node ID.
     pub fn replace_disk(&self) {
         self.disk.lock().kill();
         *self.disk.lock() = MemoryDisk::new(self.rng.lock().random());
     }
 
-    /// One bit of the older half of a file is no longer what was written. The newest record is spared: a damaged end cannot be
-    /// told from a torn write, and a majority of disks that forget is more than Raft stands.
+    /// Flips one bit in the older half of a file. The newest record is spared, because a corrupted tail looks like a
+    /// torn write, and Raft cannot tolerate a majority of disks losing data.
     pub fn rot(&self) {
         let disk = self.disk.lock().restart();
         let names = disk.list().unwrap_or_default();
         let mut rng = self.rng.lock();
         if let Some(name) = names.iter().choose(&mut *rng) {
             let content = disk.content(name).unwrap_or_default();
-            let written = content.iter().rposition(|byte| *byte != 0).unwrap_or(0); // behind it lies what is set aside
+            let written = content.iter().rposition(|byte| *byte != 0).unwrap_or(0); // The rest is reserved space.
             let byte = rng.random_range(0..=written / 2);
             disk.flip(name, byte, rng.random_range(0..8));
             tracing::info!(name, byte, written, "rotten");
@@ -218,27 +220,27 @@ impl Machine {
         }
     }
 
-    /// Whether its disk holds what nobody wrote.
+    /// Returns whether its disk was corrupted.
     pub fn is_rotten(&self) -> bool {
         *self.rotten.lock()
     }
 
-    /// The process ends; what it wrote stays.
+    /// Kills the process. Its writes are kept.
     pub fn kill(&self) {
         self.disk.lock().kill();
     }
 
-    /// The power will go in the middle of the change after so many more.
+    /// Schedules a power cut during the change that follows `changes` more.
     pub fn cut_power_after(&self, changes: u64) {
         self.disk.lock().set_faults(Faults { power_cut_after: Some(changes), ..self.faults() });
     }
 
-    /// What was not synced survives in whole, in part or not at all.
+    /// Cuts the power. Unsynced data survives fully, partly or not at all.
     pub fn cut_power(&self) {
         self.disk.lock().power_cut();
     }
 
-    /// Whether the power went in the midst of a change, and nobody has switched it on since.
+    /// Returns whether the power failed and has not been restored.
     pub fn is_off(&self) -> bool {
         self.on.lock().as_ref().is_none_or(|disk| matches!(disk.list(), Err(DiskError::Off)))
     }
@@ -247,59 +249,59 @@ impl Machine {
         Faults { capacity: *self.capacity.lock(), lie_about_sync: *self.lying.lock(), ..Faults::default() }
     }
 
-    /// From now until the power goes, syncs do nothing and say that they did.
+    /// Makes syncs succeed without doing anything, until the power is cut.
     pub fn lie(&self) {
         *self.lying.lock() = true;
         *self.lied.lock() = true;
         self.disk.lock().set_faults(self.faults());
     }
 
-    /// The power goes, and with it any part of what was not synced, whatever was said of it.
+    /// Cuts the power, which may lose any data whose sync was ignored.
     pub fn expose(&self) {
         *self.lying.lock() = false;
         self.cut_power();
     }
 
-    /// Whether its disk lies now.
+    /// Returns whether its disk currently ignores syncs.
     pub fn is_lying(&self) -> bool {
         *self.lying.lock()
     }
 
-    /// Whether its disk may have lost what it said to have synced.
+    /// Returns whether its disk may have lost data that it reported as synced.
     pub fn has_lied(&self) -> bool {
         *self.lied.lock()
     }
 
-    /// From now on nothing more fits on the disk.
+    /// Makes the disk full.
     pub fn fill(&self) {
         *self.capacity.lock() = Some(self.disk.lock().used());
         self.disk.lock().set_faults(self.faults());
     }
 
-    /// There is room on the disk again.
+    /// Frees space on the disk again.
     pub fn make_room(&self) {
         *self.capacity.lock() = None;
         self.disk.lock().set_faults(self.faults());
     }
 
-    /// Whether nothing more fits on the disk.
+    /// Returns whether the disk is full.
     pub fn is_full(&self) -> bool {
         self.capacity.lock().is_some()
     }
 
-    /// The clock goes ahead by so much, at once.
+    /// Advances the clock by `by` at once.
     pub fn jump(&self, by: Duration) {
         *self.clock.jump.lock() += by;
         self.clock.changed.notify_one();
     }
 
-    /// From now on the clock goes too fast by so many percent.
+    /// Makes the clock run fast by `percent`.
     pub fn drift(&self, percent: u32) {
         *self.clock.drift.lock() = percent;
         self.clock.changed.notify_one();
     }
 
-    /// Moves the clock of the host that this runs on as it is told, until the host crashes.
+    /// Applies clock jumps and drift to the current host until it crashes.
     pub async fn keep_time(self: Arc<Self>) {
         loop {
             let drift = *self.clock.drift.lock();
@@ -315,7 +317,7 @@ impl Machine {
         }
     }
 
-    /// From now on each sync takes this much longer.
+    /// Adds `delay` to each sync from now on.
     pub fn slow_down(&self, delay: Duration) {
         *self.slowness.lock() = delay;
     }

@@ -1,111 +1,111 @@
-//! What can go wrong. Main types: [`Fault`], a kind; [`Act`], one with its details drawn.
+//! The faults that the simulation injects. A [`Fault`] is a kind, and an [`Act`] is an instance with random parameters.
 
 use std::time::Duration;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// A node's process is killed; what was written stays, synced or not. It comes back.
+    /// A node's process is killed and restarts. Its writes are kept, synced or not.
     Kill,
-    /// A node loses power in the middle of one of its next changes to the disk; it comes back.
+    /// A node loses power during one of its next disk changes, and restarts.
     Torn,
-    /// Two nodes cannot hear each other; all others can.
+    /// Two nodes cannot reach each other, but all others can.
     Partial,
-    /// Two nodes lose and find each other several times.
+    /// The path between two nodes fails and recovers several times.
     Flap,
-    /// All messages of one node are held back, and then arrive at once.
+    /// All messages of one node are held back and then delivered at once.
     Stall,
-    /// Messages between two nodes take long.
+    /// Messages between two nodes are delayed.
     Delay,
-    /// A node loses power, and with it what was not synced; it comes back.
+    /// A node loses power and its unsynced data, and restarts.
     Crash,
-    /// All nodes lose power at once and come back.
+    /// All nodes lose power at once and restart.
     Blackout,
-    /// One node is cut off from all others.
+    /// One node is isolated from all others.
     Isolate,
-    /// The nodes fall into two groups.
+    /// The nodes are partitioned into two groups.
     Split,
-    /// One node's messages to another get lost, not those back.
+    /// Messages from one node to another are lost, but not the reverse.
     OneWay,
-    /// The network is whole again.
+    /// The network is healed.
     Heal,
-    /// A disk takes long for each sync.
+    /// A disk syncs slowly.
     SlowDisk,
-    /// A disk has no room left, for some time.
+    /// A disk is full for some time.
     FullDisk,
-    /// A process stands still: nothing gets out or in; then all its timers are due at once.
+    /// A process is paused: no messages pass, and afterwards all its timers fire at once.
     Pause,
-    /// A node's clock goes ahead at once.
+    /// A node's clock jumps ahead.
     Jump,
-    /// A node's clock goes too fast for some time.
+    /// A node's clock runs fast for some time.
     Drift,
-    /// Streams break: what is left of loss above a transport that sends again.
+    /// Streams break, which is how packet loss appears above a reliable transport.
     Loss,
-    /// Calls overtake each other.
+    /// Calls are reordered.
     Reorder,
-    /// Some calls of Raft arrive a second time, later.
+    /// Some Raft calls are delivered again later.
     Duplicate,
-    /// A disk is lost; the machine comes back as another node, which takes the lost one's place.
+    /// A disk is lost. The machine comes back as a new node that replaces the old one.
     Wipe,
-    /// A disk says that it has synced, and has not, until the power goes.
+    /// A disk ignores syncs until the power fails.
     Lie,
-    /// A disk is put back to the state it had some time before, as a virtual machine's is.
+    /// A disk is rolled back to an earlier state, like a VM snapshot.
     Rewind,
-    /// As [`Fault::Rewind`], and all nodes lose power at that moment.
+    /// Like [`Fault::Rewind`], and all nodes lose power at that moment.
     RewindAll,
-    /// A bit on a disk changes while the power is off. The node refuses to start and is replaced as if wiped.
+    /// A bit on a disk flips while the power is off. The node refuses to start and is replaced as if wiped.
     Rot,
 }
 
-/// A fault with its details drawn.
+/// A fault with its parameters.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Act {
-    /// These processes are killed, for so long.
+    /// Kill these processes for this long.
     Kill(Vec<u64>, Duration),
-    /// This node loses power at its so-manieth change of the disk from now, and is down for so long.
+    /// Cut this node's power after this many more disk changes, for this long.
     Torn(u64, u64, Duration),
-    /// These two lose each other now and find each other again after this time, so many times.
+    /// Cut and restore the path between two nodes with this period, this many times.
     Flap(u64, u64, Duration, u32),
-    /// All messages of this node are held back for so long.
+    /// Hold back this node's messages for this long.
     Stall(u64, Duration),
-    /// Messages between these two take so long.
+    /// Delay messages between two nodes by this much.
     Delay(u64, u64, Duration),
-    /// These nodes lose power, for so long.
+    /// Cut these nodes' power for this long.
     Crash(Vec<u64>, Duration),
-    /// Messages from the one to the other get lost.
+    /// Drop the messages from the first to the second node of each pair.
     Cut(Vec<(u64, u64)>),
-    /// The network is whole again.
+    /// Heal the network.
     Heal,
-    /// This node's disk takes that long for each sync.
+    /// Add this delay to each sync of this node's disk.
     Slow(u64, Duration),
-    /// This node's disk has no room for so long.
+    /// Fill this node's disk for this long.
     Fill(u64, Duration),
-    /// This node stands still for so long.
+    /// Pause this node for this long.
     Pause(u64, Duration),
-    /// This node's clock goes ahead by so much.
+    /// Advance this node's clock by this much.
     Jump(u64, Duration),
-    /// This node's clock goes too fast by so many percent, until healed.
+    /// Run this node's clock fast by this percentage, until healed.
     Drift(u64, u32),
-    /// So many in a thousand reads of a stream break it, until healed.
+    /// Break a stream in this many of 1,000 reads, until healed.
     Lose(u32),
-    /// Calls are opened late by anything up to this, until healed.
+    /// Delay opening each call by up to this much, until healed.
     Shuffle(Duration),
-    /// So many in a thousand calls arrive again, until healed.
+    /// Duplicate this many of 1,000 calls, until healed.
     Repeat(u32),
-    /// This machine's disk is lost, and it is down for so long; unless another disk is not replaced yet.
+    /// Wipe this machine's disk and keep it down for this long. Skipped while another disk awaits replacement.
     Wipe(u64, Duration),
-    /// This machine's disk lies for so long, then loses power and is down for so long; unless another disk is not replaced or
-    /// not all followers have all of the log.
+    /// Make this machine's disk ignore syncs for the first duration, then cut its power for the second. Skipped while
+    /// another disk awaits replacement or a follower lags.
     Lie(u64, Duration, Duration),
-    /// This machine's disk is copied now, and put back to that after so long; then it is down for so long, and all others with it,
-    /// or not; unless another disk is not replaced or not all followers have all of the log.
+    /// Copy this machine's disk now, roll it back after the first duration, and keep it down for the second, with all
+    /// other nodes if the flag is set. Skipped while another disk awaits replacement or a follower lags.
     Rewind(u64, Duration, Duration, bool),
-    /// This machine's disk rots while it is down for so long; unless another disk is not replaced yet.
+    /// Corrupt this machine's disk and keep it down for this long. Skipped while another disk awaits replacement.
     Rot(u64, Duration),
 }
 
 impl Act {
-    /// Its kind, for the figures.
+    /// Returns the fault's name for the statistics.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Kill(..) => "kill",

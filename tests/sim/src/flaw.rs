@@ -1,38 +1,38 @@
-//! Bugs that the simulation must find. Main type: [`Flaw`].
+//! Deliberate bugs that the simulation must find.
 
 use consensus::SeededBug;
 
-/// A bug put in on purpose: three in the agreement, the others where this simulation stands in for a part of a node or
-/// for whoever uses it.
+/// A deliberate bug. Three are in the consensus crate, and the others in the simulation's stand-ins for node components
+/// and clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flaw {
     /// Entries count as durable before they are synced.
     AcknowledgeBeforeSync,
     /// Votes count as durable before they are synced.
     ForgetVotes,
-    /// A restarted leader goes on leading in its old term, although its log may have lost its end. Was found here in
-    /// earnest: openraft's default.
+    /// A restarted leader resumes its old term, although its log may have lost its end. This is openraft's default, and
+    /// the simulation found it as a real bug.
     ResumeLeadership,
-    /// Reads that should be linearizable answer with whatever the node has.
+    /// Linearizable reads return the node's local state.
     StaleReads,
-    /// A write with an unclear outcome is sent again under a new request id.
+    /// A write with an unknown outcome is retried under a new request ID.
     RetryUnderNewId,
-    /// A write with an unclear outcome is acknowledged.
+    /// A write with an unknown outcome is acknowledged.
     AcknowledgeUnclear,
-    /// A write with an unclear outcome is said not to have happened.
+    /// A write with an unknown outcome is reported as not applied.
     DenyUnclear,
-    /// A watch resumed misses the next change.
+    /// A resumed watch skips the next change.
     WatchSkips,
-    /// A watch resumed repeats the last change.
+    /// A resumed watch repeats the last change.
     WatchRepeats,
-    /// Voters that do not answer are taken out instead of counted.
+    /// Unresponsive voters are removed from the voter set.
     ShrinkVoters,
-    /// A peer that could not be reached once is never called again.
+    /// A peer that was unreachable once is never called again.
     ForgetPeers,
 }
 
 impl Flaw {
-    /// All there are.
+    /// All deliberate bugs.
     pub const ALL: [Self; 11] = [
         Self::AcknowledgeBeforeSync,
         Self::ForgetVotes,
@@ -47,7 +47,7 @@ impl Flaw {
         Self::ForgetPeers,
     ];
 
-    /// Its name on the command line.
+    /// Returns its name on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Self::AcknowledgeBeforeSync => "acknowledge-before-sync",
@@ -64,7 +64,7 @@ impl Flaw {
         }
     }
 
-    /// Those that the agreement itself has a switch for.
+    /// Returns the matching switch in the consensus crate, if there is one.
     pub(crate) fn within(self) -> Option<SeededBug> {
         match self {
             Self::AcknowledgeBeforeSync => Some(SeededBug::AcknowledgeBeforeSync),

@@ -1,4 +1,4 @@
-//! What clients did and saw, in the one order in which a single thread did it. Main type: [`History`].
+//! The clients' operations and results, in the order in which the single thread executed them.
 
 use std::sync::Arc;
 
@@ -6,43 +6,43 @@ use parking_lot::Mutex;
 
 use crate::trace;
 
-/// A value that is written once at most. 0 stands for "never written".
+/// A value that is written at most once. 0 means never written.
 pub type Value = u64;
 
-/// What a client asked for.
+/// A client's operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
-    /// Set the register to this.
+    /// A write of this value.
     Write(Value),
-    /// It was this.
+    /// A read that returned this value.
     Read(Value),
 }
 
-/// How it ended.
+/// The outcome of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Ending {
-    /// Answered at this moment.
+    /// It completed at this logical time.
     Answered(u64),
-    /// Said to have surely not happened.
+    /// It was reported as not applied.
     Denied,
-    /// Unknown: it may happen at any later time.
+    /// The outcome is unknown, and it may take effect at any later time.
     Open,
 }
 
 /// One request of one client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Operation {
-    /// Which register.
+    /// The register.
     pub key: u32,
-    /// What.
+    /// The operation.
     pub action: Action,
-    /// When it was sent.
+    /// The logical time at which it was sent.
     pub called: u64,
-    /// What became of it.
+    /// The outcome.
     pub ending: Ending,
 }
 
-/// All operations of a run; moments are counted, not timed.
+/// All operations of a run, with logical timestamps.
 #[derive(Clone, Debug, Default)]
 pub struct History(Arc<Mutex<Inner>>);
 
@@ -53,7 +53,7 @@ struct Inner {
 }
 
 impl History {
-    /// Notes that something is asked now; returns its place.
+    /// Records the start of an operation and returns its index.
     pub fn call(&self, key: u32, action: Action) -> usize {
         let mut inner = self.0.lock();
         inner.moment += 1;
@@ -63,12 +63,12 @@ impl History {
         inner.operations.len() - 1
     }
 
-    /// A write was acknowledged now.
+    /// Records that a write was acknowledged.
     pub fn acknowledged(&self, place: usize) {
         self.end(place, |inner, moment| inner.operations[place].ending = Ending::Answered(moment));
     }
 
-    /// A read gave this now.
+    /// Records a read's result.
     pub fn read(&self, place: usize, value: Value) {
         self.end(place, |inner, moment| {
             inner.operations[place].action = Action::Read(value);
@@ -76,12 +76,12 @@ impl History {
         });
     }
 
-    /// It has surely not happened, the store said.
+    /// Records that the store reported an operation as not applied.
     pub fn denied(&self, place: usize) {
         self.end(place, |inner, _| inner.operations[place].ending = Ending::Denied);
     }
 
-    /// What comes is another history's; returns what was.
+    /// Starts a new history and returns the previous operations.
     pub fn begin_anew(&self) -> Vec<Operation> {
         std::mem::take(&mut self.0.lock().operations)
     }
@@ -94,7 +94,7 @@ impl History {
         trace::note("end", inner.operations[place]);
     }
 
-    /// All operations, in the order of their calls.
+    /// Returns all operations in call order.
     pub fn operations(&self) -> Vec<Operation> {
         self.0.lock().operations.clone()
     }

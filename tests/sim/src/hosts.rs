@@ -1,7 +1,7 @@
-//! Runs hosts in virtual time, one after another on one thread, in steps. Main type: [`Hosts`].
+//! Runs hosts in virtual time, in steps, one after another on one thread.
 //!
-//! Each host is a tokio runtime of its own whose clock stands still until all its tasks wait, and then goes to the next
-//! timer: so each can have a clock that is off, and dies with all its tasks.
+//! Each host is its own Tokio runtime, whose paused clock advances to the next timer when all its tasks wait. So each
+//! can have its own clock skew, and all its tasks stop when it crashes.
 
 use std::{collections::BTreeMap, io, time::Duration};
 
@@ -14,17 +14,17 @@ use tokio::{
 
 use crate::{trace, wire::Wire};
 
-/// Virtual time of one step: what the network is precise to, and what each step costs, whatever happens in it.
+/// Virtual time per step. It is the network's resolution, and each step has a fixed cost.
 const STEP: Duration = Duration::from_millis(8);
 
-/// What a host does from when it is switched on; it is over where this ends by itself.
+/// The program that a host runs from power-on.
 type Software<'a> = Box<dyn Fn(u64) -> BoxFuture<'static, io::Result<()>> + 'a>;
 
 /// The hosts of a run and the network between them.
 pub(crate) struct Hosts<'a> {
     pub(crate) wire: Wire,
     software: Software<'a>,
-    /// `None`: switched off.
+    /// `None` if the host is powered off.
     hosts: BTreeMap<u64, Option<Host>>,
     elapsed: Duration,
 }
@@ -35,20 +35,20 @@ struct Host {
 }
 
 impl<'a> Hosts<'a> {
-    /// No host yet.
+    /// Creates an empty set of hosts.
     pub(crate) fn new(wire: Wire, software: impl Fn(u64) -> BoxFuture<'static, io::Result<()>> + 'a) -> Self {
         Self { wire, software: Box::new(software), hosts: BTreeMap::new(), elapsed: Duration::ZERO }
     }
 
-    /// Virtual time since the beginning.
+    /// Returns the virtual time since the start.
     pub(crate) fn elapsed(&self) -> Duration {
         self.elapsed
     }
 
-    /// Switches a host on, after having switched it off.
+    /// Powers a host on, restarting it if it was running.
     ///
     /// # Errors
-    /// Where the operating system refuses what a runtime needs.
+    /// Fails if a runtime cannot be built.
     pub(crate) fn start(&mut self, host: u64) -> io::Result<()> {
         self.stop(host);
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build()?;
@@ -57,22 +57,22 @@ impl<'a> Hosts<'a> {
         Ok(())
     }
 
-    /// Ends all that runs on a host.
+    /// Stops everything that runs on a host.
     pub(crate) fn stop(&mut self, host: u64) {
         self.hosts.insert(host, None);
     }
 
-    /// Virtual time passes on all hosts, those that are off included.
+    /// Advances virtual time by one step, including for hosts that are off.
     ///
     /// # Errors
-    /// Why the software of a host ended by itself: an error or a panic; told once.
+    /// Returns the error or panic of a host's program that exited, once.
     pub(crate) fn step(&mut self) -> Result<(), String> {
         self.elapsed += STEP;
         self.wire.tick(self.elapsed);
         trace::at(self.elapsed);
         let mut ended = Ok(());
         for (number, host) in &mut self.hosts {
-            // What is sent to a host that is off is sent again until it is back, and then refused.
+            // Data for a powered-off host is retransmitted until it is back, and then rejected.
             let Some(host) = host else { continue };
             let arrived = self.wire.arrived(*number);
             host.runtime.block_on(async {

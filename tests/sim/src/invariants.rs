@@ -1,6 +1,7 @@
-//! What must hold, a file each; main item: [`violated`]. Six are judged of the [`Report`] when a run is over. The others
-//! (`one_leader_a_term`, `voters_stay`, `survival`, `quorum_reforms`, and of a recovery `recovers` and
-//! `disturbs_nobody`) are observed while it runs.
+//! The simulation's invariants, one per file.
+//!
+//! Six are checked against the [`Report`] after a run. The others are checked during the run: `one_leader_a_term`,
+//! `voters_stay`, `survival`, `quorum_reforms`, and for a recovery `recovers` and `disturbs_nobody`.
 
 pub(crate) mod disturbs_nobody;
 pub mod linearizable;
@@ -17,7 +18,7 @@ pub mod watchers_agree;
 
 use crate::Report;
 
-/// One invariant that is judged in the end: its name, and whether a run kept it.
+/// An invariant that is checked after a run: its name and its check.
 pub type Invariant = (&'static str, fn(&Report) -> Result<(), String>);
 
 const JUDGED: [Invariant; 6] = [
@@ -29,11 +30,11 @@ const JUDGED: [Invariant; 6] = [
     ("linearizable", linearizable::judge),
 ];
 
-/// All that was violated: names and complaints.
+/// Returns the name and message of each violated invariant.
 #[must_use]
 pub fn violated(report: &Report) -> Vec<(&'static str, String)> {
     let ended = report.observed.iter().any(|(name, _)| *name == "quorum_reforms");
-    // A cluster that did not come to rest has not told its watchers all: only what clients saw can be judged.
+    // A cluster that did not converge has not delivered all watch events, so only the clients' results can be checked.
     let judged = JUDGED.iter().filter(|(name, _)| !ended || *name == "linearizable");
     let found = judged.filter_map(|(name, judge)| judge(report).err().map(|complaint| (*name, complaint)));
     found.chain(report.observed.iter().cloned()).collect()

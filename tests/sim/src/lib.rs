@@ -1,9 +1,9 @@
-//! Whole clusters on one thread, in virtual time, made of nothing but a seed: real store, consensus and log over a
-//! simulated network and simulated disks.
+//! Deterministic simulation of whole clusters on one thread in virtual time: the real store, consensus and log over a
+//! simulated network and disks.
 //!
-//! [`run`] does one: chaos, then heal, then everything is looked at. What must hold is in
-//! [`invariants`], a file each. Each run has a process of its own, the binary `sim`, in which all randomness is fixed: `sim <seed>` is the
-//! same run to the last message, every time (`tests/replay.rs`). A failure prints its seed.
+//! [`run`] injects faults, heals them, and then checks the [`invariants`]. Each run has its own process, the `sim`
+//! binary, in which all randomness derives from the seed. `sim <seed>` therefore repeats a run down to the last message
+//! (`tests/replay.rs`). A failure prints its seed.
 
 mod bottleneck;
 mod chaos;

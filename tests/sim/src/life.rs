@@ -1,4 +1,4 @@
-//! What runs on one simulated machine from power-on to crash: the node, its clients, its watcher. Main function: [`live`].
+//! What runs on one simulated machine from power-on to crash: the node, its clients and its watcher.
 
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
@@ -17,30 +17,31 @@ use crate::{
     world::{Stage, World},
 };
 
-/// Pause before a node is started again whose disk was full.
+/// Delay before restarting a node whose disk was full.
 const RESTART_PAUSE: Duration = Duration::from_millis(200);
 
-/// Who founds the cluster, in its first life.
+/// The node that bootstraps the cluster on its first start.
 const FOUNDER: NodeId = NodeId(1);
 
-/// How often a leader looks whether all nodes vote yet.
+/// Interval at which a leader reconciles the voter set.
 const FOUNDING_PERIOD: Duration = Duration::from_millis(200);
 
-/// How often a node's state is examined as openraft itself would at every access, were its time of no account.
+/// Interval for checking openraft's invariants. openraft could do that on every access, but too slowly.
 const EXAMINE_PERIOD: Duration = Duration::from_secs(1);
 
 /// A follower this far behind counts as dead; used by [`Flaw::ShrinkVoters`] only.
 const SHRINK_LAG: u64 = 4;
 
-/// Shorter than in production, so that runs come to rest sooner.
+/// Shorter than in production, so that runs converge sooner.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Entries between two snapshots, and behind one: so few that a node that was down for some seconds needs a snapshot.
+/// Entries between snapshots, and entries retained behind one. So few that a node that was down for some seconds needs
+/// a snapshot.
 const SNAPSHOTS: (u64, u64) = (30, 1);
 
 fn config(plan: &Plan) -> Config {
     if plan.condition.is_some() {
-        // The claim is that no setting is needed.
+        // The claim under test is that the defaults suffice.
         return Config::default();
     }
     Config {
@@ -52,7 +53,7 @@ fn config(plan: &Plan) -> Config {
     }
 }
 
-/// One life of a machine: from power-on to crash. One whose agreement ends by itself stays as it is, and is told of.
+/// Runs a machine from power-on to crash. If Raft stops by itself, that is reported and the node is left as it is.
 pub(crate) async fn live(world: Arc<World>, number: u64) -> io::Result<()> {
     let flaw = world.plan.flaw;
     let machine = world.machines[&number].clone();
@@ -63,14 +64,14 @@ pub(crate) async fn live(world: Arc<World>, number: u64) -> io::Result<()> {
         match Node::start(id, config(&world.plan), machine.power_on(), dial).await {
             Ok(node) => break Arc::new(node),
             Err(_) if machine.is_full() => sleep(RESTART_PAUSE).await,
-            Err(_) if machine.is_rotten() || machine.has_lied() => machine.wipe(), // what its words tell the operator to do
+            Err(_) if machine.is_rotten() || machine.has_lied() => machine.wipe(), // This is what the error tells the operator to do.
             Err(error) => return world.breaks(number, &error.to_string()).await,
         }
     };
     let id = machine.id();
     world.nodes.lock().insert(number, node.clone());
     if id == FOUNDER {
-        let _ = node.initialize().await; // refused in later lives
+        let _ = node.initialize().await; // Rejected after the first start.
     }
     if !world.is_forgotten(id) {
         tokio::spawn(found(world.clone(), node.clone()));
@@ -87,7 +88,7 @@ pub(crate) async fn live(world: Arc<World>, number: u64) -> io::Result<()> {
     }
 }
 
-/// Makes the node of each machine a voter or a learner, on whichever node leads, and forgets who they were before.
+/// On the leader, makes each machine's node a voter or learner, and removes their former identities.
 async fn found(world: Arc<World>, node: Arc<Node>) {
     loop {
         if world.plan.flaw == Some(Flaw::ShrinkVoters) {
@@ -98,7 +99,7 @@ async fn found(world: Arc<World>, node: Arc<Node>) {
         }
         if node.leadership().borrow().own_first_entry_applied {
             let (voters, status) = (world.voters(), node.status());
-            // Also by a word that comes late.
+            // A delayed report counts too.
             let rewound = rewound(&status);
             rewound.iter().for_each(|id| world.machines[&machine_of(*id)].notice());
             status.learners.iter().for_each(|id| world.machines[&machine_of(*id)].demote());
@@ -111,7 +112,7 @@ async fn found(world: Arc<World>, node: Arc<Node>) {
     }
 }
 
-/// Each step is tried again when it fails.
+/// Takes the next steps toward the desired membership. Failed steps are retried on the next call.
 async fn step_towards(all: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>, node: &Node, status: &Status) {
     let known: BTreeSet<NodeId> = status.voters.union(&status.learners).copied().collect();
     for id in all.difference(&known) {
@@ -135,34 +136,34 @@ async fn step_towards(all: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>, node: &
     }
 }
 
-/// Voters that have forgotten what they promised.
+/// Returns the voters whose disks were rolled back.
 fn rewound(status: &Status) -> BTreeSet<NodeId> {
     let rewound = |follower: &&Follower| follower.rewound && status.voters.contains(&follower.id);
     status.followers.iter().filter(rewound).map(|follower| follower.id).collect()
 }
 
-/// What [`Flaw::ShrinkVoters`] does.
+/// Implements [`Flaw::ShrinkVoters`].
 async fn shrink(node: &Node, status: &Status) {
     let behind = |follower: &&Follower| follower.lag > SHRINK_LAG;
     let dead: BTreeSet<NodeId> = status.followers.iter().filter(behind).map(|follower| follower.id).collect();
     if !dead.is_empty() {
-        let _ = node.change_voters(status.voters.difference(&dead).copied().collect()).await; // a flaw needs no second try
+        let _ = node.change_voters(status.voters.difference(&dead).copied().collect()).await; // A deliberate bug needs no retry.
     }
 }
 
-/// Until the agreement ends, which [`live`] sees too.
+/// Checks openraft's invariants until Raft stops, which [`run_machine`] also notices.
 async fn examine(world: Arc<World>, number: u64, node: Arc<Node>) {
     loop {
         sleep(EXAMINE_PERIOD).await;
         if let Err(broken) = node.examine().await {
-            let _ = world.breaks(number, &broken.to_string()).await; // never returns
+            let _ = world.breaks(number, &broken.to_string()).await; // Never returns.
         }
     }
 }
 
 async fn clients(world: Arc<World>, node: Arc<Node>) {
     let mut stage = world.stage.subscribe();
-    let _ = stage.wait_for(|stage| *stage >= Stage::Chaos).await; // the world outlives the node
+    let _ = stage.wait_for(|stage| *stage >= Stage::Chaos).await; // The world outlives the node.
     let mut running = tokio::task::JoinSet::new();
     if world.plan.condition.is_some() {
         running.spawn(liveness::probe(world.clone(), machine_of(node.id()), node.clone()));
@@ -179,11 +180,11 @@ async fn clients(world: Arc<World>, node: Arc<Node>) {
     let _ = stage.wait_for(|stage| *stage >= Stage::Rest).await;
 }
 
-/// Once the faults are over: what this node holds, after all that was acknowledged.
+/// After the faults, records this node's state with a linearizable read.
 async fn final_read(world: Arc<World>, id: u64, node: Arc<Node>) {
     let mut stage = world.stage.subscribe();
     let _ = stage.wait_for(|stage| *stage >= Stage::Rest).await;
-    sleep(PROPOSE_TIMEOUT + Duration::from_secs(1)).await; // the last proposals end
+    sleep(PROPOSE_TIMEOUT + Duration::from_secs(1)).await; // Let the last proposals finish.
     loop {
         if let Ok(view) = node.read(Freshness::Linearizable).await {
             world.finals.lock().insert(id, view);

@@ -1,31 +1,31 @@
-//! Whether a register's history is linearizable: one order of its operations explains all answers and respects
-//! real time. Main function: [`check`].
+//! Checks that a register's history is linearizable: some order of its operations explains all results and respects
+//! real time.
 //!
-//! Wing and Gong's search with Lowe's memory of visited configurations ("Testing for linearizability", 2017). Each
-//! register is judged apart: linearizability is local (Herlihy and Wing, 1990, theorem 1).
+//! It uses Wing and Gong's search with Lowe's memoization of visited configurations ("Testing for linearizability",
+//! 2017). Each register is checked separately, because linearizability is local (Herlihy and Wing, 1990, theorem 1).
 
 use std::collections::{BTreeMap, HashSet};
 
 use crate::history::{Action, Ending, Operation, Value};
 
-/// Configurations looked at before a register's history counts as undecided; far more than short runs need.
+/// Configurations visited before a history counts as undecided. Far more than short runs need.
 const VISITED_LIMIT: usize = 2_000_000;
 
-/// A register whose answers no order explains.
+/// A register whose history is not linearizable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which.
+    /// The register.
     pub key: u32,
-    /// What was done with it.
+    /// Its operations.
     pub operations: Vec<Operation>,
-    /// The search was given up instead.
+    /// Whether the search gave up instead of finding a violation.
     pub undecided: bool,
 }
 
-/// Judges each register.
+/// Checks each register.
 ///
 /// # Errors
-/// The first [`Violation`].
+/// Returns the first [`Violation`].
 pub fn check(operations: &[Operation]) -> Result<(), Box<Violation>> {
     let mut registers: BTreeMap<u32, Vec<Operation>> = BTreeMap::new();
     for operation in operations {
@@ -44,10 +44,10 @@ pub fn check(operations: &[Operation]) -> Result<(), Box<Violation>> {
     Ok(())
 }
 
-/// Which operations have taken effect, and the register's value then.
+/// The operations that have taken effect, and the resulting register value.
 type Configuration = (Vec<u64>, Value);
 
-/// Whether some order explains the answers; `None` where that was too hard to tell.
+/// Returns whether some order explains the results, or `None` if the search gave up.
 fn explains(operations: &[Operation]) -> Option<bool> {
     let mut visited: HashSet<Configuration> = HashSet::new();
     let mut stack: Vec<Configuration> = vec![(vec![0; operations.len().div_ceil(64)], 0)];
@@ -79,7 +79,7 @@ fn answered_are_done(operations: &[Operation], done: &[u64]) -> bool {
     operations.iter().enumerate().all(|(place, operation)| is_done(done, place) || !answered(operation))
 }
 
-/// Operations that may take effect next: called before any that is left was answered.
+/// Returns the operations that may take effect next: those called before any remaining one completed.
 fn candidates(operations: &[Operation], done: &[u64], value: Value) -> Vec<(usize, Value)> {
     let left = || operations.iter().enumerate().filter(|(place, _)| !is_done(done, *place));
     let horizon = left().filter_map(|(_, operation)| match operation.ending {
@@ -91,7 +91,7 @@ fn candidates(operations: &[Operation], done: &[u64], value: Value) -> Vec<(usiz
     for (place, operation) in left().take_while(|(_, operation)| operation.called < horizon) {
         match operation.action {
             Action::Write(written) => found.push((place, written)),
-            // A read that fits changes nothing, so it may as well come first, alone.
+            // A matching read changes nothing, so it can always go first.
             Action::Read(seen) if seen == value => return vec![(place, value)],
             Action::Read(_) => {}
         }
@@ -112,21 +112,21 @@ mod tests {
     }
 
     #[test]
-    fn tells_histories_that_one_order_explains_from_others() {
+    fn distinguishes_linearizable_histories() {
         use Action::{Read, Write};
-        // A read beside a write may see either value.
+        // A read concurrent with a write may see either value.
         verdict(&[operation(Write(1), 1, Some(4)), operation(Read(0), 2, Some(3))], true);
         verdict(&[operation(Write(1), 1, Some(4)), operation(Read(1), 2, Some(3))], true);
-        // After the write was answered, only the new one.
+        // After the write has completed, only the new value.
         verdict(&[operation(Write(1), 1, Some(2)), operation(Read(0), 3, Some(4))], false);
-        // Nor may a later read go back.
+        // A later read must not see the older value again.
         let back = [operation(Write(1), 1, Some(9)), operation(Read(1), 2, Some(3)), operation(Read(0), 4, Some(5))];
         verdict(&back, false);
-        // A write without an answer may happen late, or never.
+        // A write with an unknown outcome may take effect late, or never.
         let late = [operation(Write(1), 1, None), operation(Read(0), 2, Some(3)), operation(Read(1), 4, Some(5))];
         verdict(&late, true);
         verdict(&[operation(Write(1), 1, None), operation(Read(0), 2, Some(3))], true);
-        // A value nobody wrote.
+        // A value that was never written.
         verdict(&[operation(Read(7), 1, Some(2))], false);
     }
 }

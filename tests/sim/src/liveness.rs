@@ -1,8 +1,8 @@
-//! Liveness under bad conditions that never heal. Main type: [`Condition`].
+//! Tests liveness under bad conditions that never heal.
 //!
-//! A run puts one condition in place and alternates between steady phases and killing the leader. In a steady phase
-//! every read and write on every node must succeed, and the leader must not change. After a kill, writes must resume
-//! within the condition's limit. The approach is TigerBeetle's "liveness mode".
+//! A run imposes one condition, and alternates between steady phases and killing the leader. In a steady phase every
+//! read and write on every node must succeed, and the leader must not change. After a kill, writes must resume within
+//! the condition's limit. The approach is TigerBeetle's "liveness mode".
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -47,7 +47,7 @@ pub enum Condition {
     OneSlowDisk,
     /// Links of 1 Mbit/s, with a burst of large writes.
     Thin,
-    /// Five voters with the long round trip, the slow disks and the thin links at once.
+    /// Five voters with the long round trip, the slow disks and the slow links at once.
     Worst,
 }
 
@@ -64,7 +64,7 @@ impl Condition {
         Self::Worst,
     ];
 
-    /// Its name on the command line.
+    /// Returns its name on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Self::Lan => "lan",
@@ -140,7 +140,8 @@ pub(crate) async fn probe(world: Arc<World>, number: u64, node: Arc<Node>) {
             for index in 0..BURST.0 {
                 let (world, node) = (world.clone(), node.clone());
                 burst.spawn(async move {
-                    // The last of them wait for the others for longer than any request may; three must get through.
+                    // The last writes queue behind the others for longer than the request timeout, so only three must
+                    // succeed.
                     let written = write(&world, &node, BURST.1).await;
                     let mut log = world.probes.0.lock();
                     log.burst_left -= 1;
@@ -180,7 +181,7 @@ async fn write(world: &World, node: &Node, bytes: usize) -> Result<Duration, (Du
 }
 
 impl World {
-    /// Puts the condition in place.
+    /// Imposes the condition.
     pub(crate) fn impose(&self, condition: Condition) {
         let odd = self.seed / 2 % self.plan.nodes + 1;
         for (from, machine) in &self.machines {
@@ -194,7 +195,7 @@ impl World {
         }
     }
 
-    /// Requires progress under the condition; see the module.
+    /// Checks that the cluster makes progress under the condition.
     pub(crate) fn check_liveness(&self, sim: &mut Hosts<'_>, chaos: &mut Chaos<'_>, condition: Condition) {
         let mut rng = StdRng::seed_from_u64(self.seed);
         let mut checked = Ok(());

@@ -1,4 +1,4 @@
-//! `sim SEED [SCENARIO]`: one simulated cluster, the same in every run of one seed. Exits with 1 where an invariant did not hold.
+//! `sim SEED [SCENARIO]` runs one deterministic simulation. It exits with 1 if an invariant is violated.
 
 use std::process::ExitCode;
 
@@ -14,7 +14,7 @@ fn main() -> ExitCode {
             .init();
     }
     if std::env::var_os("SIM_LOG").is_none() {
-        // Without any, each span and event looks for one, and for a logger.
+        // Without a subscriber, every span and event would search for one and for a logger.
         let _ = tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::default());
     }
     let mut arguments = std::env::args().skip(1);
@@ -22,7 +22,7 @@ fn main() -> ExitCode {
     let scenario = arguments.next().map_or(Some(Scenario::Sound), |name| Scenario::named(&name));
     let (Some(seed), Some(scenario)) = (seed, scenario) else {
         let names: Vec<&str> = Scenario::all().map(Scenario::name).collect();
-        eprintln!("usage: sim SEED [SCENARIO], a number and one of: {}", names.join(", "));
+        eprintln!("usage: sim SEED [SCENARIO], where SEED is a number and SCENARIO is one of: {}", names.join(", "));
         return ExitCode::from(2);
     };
     if sim::child::print(seed, scenario) { ExitCode::SUCCESS } else { ExitCode::FAILURE }

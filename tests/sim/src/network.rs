@@ -1,7 +1,8 @@
-//! [`net::Dial`] and the serving side over the simulated network. Main type: [`SimDial`].
+//! [`net::Dial`] and the serving side, over the simulated network.
 //!
-//! A channel is one stream whose first bytes say who calls and what for. As over QUIC a connection costs a round trip, once
-//! for each life of the callee, and its streams none. Identity is believed here: proving it is `net`'s and tested there.
+//! A channel is one stream whose first bytes identify the caller and the method. As with QUIC, a connection costs one
+//! round trip per start of the callee, and opening a stream costs none. Identities are trusted here; authentication is
+//! tested in `net`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,29 +27,29 @@ use crate::{
     wire::Wire,
 };
 
-/// Protocol, method, caller, callee.
+/// Size of a stream's preamble: protocol, method, caller and callee.
 const PREAMBLE: usize = 19;
 
-/// In the place of a protocol: a connection is made.
+/// Protocol byte of a connection handshake.
 const GREETING: u8 = u8::MAX;
 
-/// In the place of a protocol: a sign of life, whose word follows.
+/// Protocol byte of a heartbeat datagram, which is followed by its payload.
 const PULSE: u8 = u8::MAX - 1;
 
-/// Calls other nodes on behalf of one.
+/// Dials other nodes on behalf of one node.
 pub struct SimDial {
     from: NodeId,
     flaw: Option<Flaw>,
     weather: Weather,
     wire: Wire,
-    /// The life of each machine that a connection stands to.
+    /// For each connected machine, the start count at which the connection was made.
     connected: Mutex<BTreeMap<u64, u64>>,
-    /// Those that could not be reached; used by [`Flaw::ForgetPeers`] only.
+    /// Peers that were unreachable once. Used by [`Flaw::ForgetPeers`] only.
     forgotten: Mutex<BTreeSet<NodeId>>,
 }
 
 impl SimDial {
-    /// For the node `from`.
+    /// Creates a dialer for the node `from`.
     pub(crate) fn new(from: NodeId, flaw: Option<Flaw>, weather: Weather, wire: Wire) -> Self {
         Self { from, flaw, weather, wire, connected: Mutex::default(), forgotten: Mutex::default() }
     }
@@ -83,7 +84,7 @@ impl Dial for SimDial {
         if self.connected.lock().get(&there) != Some(&self.wire.life(there)) {
             return false;
         }
-        // A datagram is lost where a stream is sent again.
+        // A datagram is lost on a broken link, whereas a stream is retransmitted.
         if self.wire.is_whole(here, there) {
             let (_, mut writer) = self.wire.open(here, there);
             let preamble = self.preamble(PULSE, Method(0), to);
@@ -112,13 +113,13 @@ impl Dial for SimDial {
     }
 }
 
-/// Serves the callers of this node until it crashes. A call to who its machine was before is closed unheard.
+/// Serves this node's callers until it crashes. A call to one of the machine's former identities is closed.
 pub(crate) async fn serve(id: NodeId, raft: Arc<dyn Serve>, rpc: Arc<dyn Serve>, weather: Weather, wire: Wire) {
     let mut streams = wire.listen(machine_of(id));
     while let Some(stream) = streams.recv().await {
         let (raft, rpc, weather) = (raft.clone(), rpc.clone(), weather.clone());
         tokio::spawn(async move {
-            let _ = answer(stream, id, raft, rpc, weather).await; // a broken stream is the caller's loss
+            let _ = answer(stream, id, raft, rpc, weather).await; // A broken stream is the caller's problem.
         });
     }
 }
@@ -148,8 +149,8 @@ async fn answer(
     let is_raft = preamble[0] == Protocol::Raft as u8;
     let service = if is_raft { raft } else { rpc };
     trace::note("call", preamble);
-    // Raft promises to stand repeated calls. That a refused proposal surely never happens is promised on the ground that
-    // the transport delivers a call once.
+    // Duplicate only Raft calls, which must tolerate it. The guarantee that a rejected proposal is never applied relies
+    // on at-most-once delivery.
     let repeats = weather.repeats().filter(|_| is_raft);
     let copied = repeats.map(|_| Copied::default());
     let caller = || Caller::Member(from, Role::Voter);
@@ -158,7 +159,7 @@ async fn answer(
     if let (Some(late), Some(copied)) = (repeats, copied) {
         sleep(late).await;
         let again = Cursor::new(std::mem::take(&mut *copied.lock()));
-        service.serve(caller(), method, Channel::new(again, tokio::io::sink())).await; // nobody waits for the answer
+        service.serve(caller(), method, Channel::new(again, tokio::io::sink())).await; // The response is discarded.
     }
     Ok(())
 }

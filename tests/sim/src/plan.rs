@@ -1,4 +1,4 @@
-//! What a run does, and the faults it draws. Main type: [`Plan`].
+//! The configuration of a run, and the random choice of its faults.
 
 use std::time::Duration;
 
@@ -11,44 +11,44 @@ use crate::{
     liveness::Condition,
 };
 
-/// Seeds of one test run where none is given: half a minute of one core, and close to three hours of a cluster.
+/// Default number of seeds: half a minute of CPU time, and nearly three hours of cluster time.
 const SEEDS: u64 = 150;
 
-/// Shortest and longest pause between two faults.
+/// Minimum and maximum pause between faults.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(2500));
 
-/// Longest time that a crashed node stays down.
+/// Maximum downtime of a crashed node.
 const DOWN: Duration = Duration::from_secs(4);
 
-/// Longest time between two changes of a path that flaps.
+/// Maximum time between state changes of a flapping path.
 const FLAP: Duration = Duration::from_millis(900);
 
-/// Longest time that messages are held back.
+/// Maximum time for which messages are held back.
 const STALL: Duration = Duration::from_millis(2500);
 
-/// Longest time that a message takes on a slow path: below an election timeout, and above.
+/// Maximum latency of a slow path. The range covers both sides of the election timeout.
 const DELAY: Duration = Duration::from_millis(400);
 
-/// Longest jump of a clock: many election timeouts.
+/// Maximum clock jump, which is many election timeouts.
 const JUMP: Duration = Duration::from_secs(20);
 
-/// Shortest and longest time that a disk lies.
+/// Minimum and maximum time for which a disk ignores syncs.
 const LYING: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
-/// Shortest and longest time by which a disk is put back: the others have it written down how far it had come.
+/// Minimum and maximum age of a disk rollback, long enough that the peers have persisted the node's position.
 const REWOUND: (Duration, Duration) = (Duration::from_secs(8), Duration::from_secs(14));
 
-/// Shortest time that a machine whose disk lied is down: several elections, so that the others have agreed on a leader, and
-/// it on all that was acknowledged, without it. A reboot takes longer.
+/// Minimum downtime of a machine whose disk ignored syncs: several elections, so that the others elect a leader and
+/// commit everything acknowledged without it. A real reboot takes longer.
 const REBOOT: Duration = Duration::from_secs(2);
 
-/// Longest that a call is opened late so that others overtake it: below the time that opening one may take.
+/// Maximum delay of opening a call for reordering. It is below the open timeout.
 const SHUFFLE: Duration = Duration::from_millis(250);
 
-/// The seeds of a test: `SIM_SEED` alone, or some fixed ones.
+/// Returns the seeds of a test: only `SIM_SEED` if it is set, or a fixed range.
 ///
 /// # Panics
-/// Where `SIM_SEED` is not a number.
+/// Panics if `SIM_SEED` is not a number.
 pub fn seeds() -> Vec<u64> {
     match std::env::var("SIM_SEED") {
         Ok(seed) => vec![seed.parse().expect("SIM_SEED is a number")],
@@ -56,27 +56,27 @@ pub fn seeds() -> Vec<u64> {
     }
 }
 
-/// What a run is about.
+/// The scenario of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
-    /// Three voters; any of them may be lost.
+    /// Three voters, any of which may be lost.
     Sound,
-    /// Two members: one votes, the other follows its log, and may be lost.
+    /// One voter and one learner, which may be lost.
     Pair,
-    /// Two members; the only voter's disk is lost halfway, and the other goes on alone.
+    /// Two members. The only voter's disk is lost halfway, and the other member recovers alone.
     Recovered,
-    /// Three voters, and one disk after another that lies about what it has synced.
+    /// Three voters whose disks ignore syncs, one after another.
     Liar,
-    /// Three voters, and one disk after another that is put back to an older state.
+    /// Three voters whose disks are rolled back, one after another.
     Rewound,
-    /// Three voters, with a bug put in on purpose.
+    /// Three voters with a deliberate bug.
     Flawed(Flaw),
-    /// A bad condition that lasts, under which the cluster must make progress.
+    /// A lasting bad condition, under which the cluster must make progress.
     Lasting(Condition),
 }
 
 impl Scenario {
-    /// All there are.
+    /// Returns all scenarios.
     pub fn all() -> impl Iterator<Item = Self> {
         [Self::Sound, Self::Pair, Self::Recovered, Self::Liar, Self::Rewound]
             .into_iter()
@@ -84,7 +84,7 @@ impl Scenario {
             .chain(Condition::ALL.map(Self::Lasting))
     }
 
-    /// Its name on the command line.
+    /// Returns its name on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Self::Sound => "sound",
@@ -97,30 +97,30 @@ impl Scenario {
         }
     }
 
-    /// The one of this name.
+    /// Looks up a scenario by name.
     pub fn named(name: &str) -> Option<Self> {
         Self::all().find(|scenario| scenario.name() == name)
     }
 }
 
-/// Size and length of a run.
+/// The size, duration and faults of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Nodes.
+    /// Number of nodes.
     pub nodes: u64,
-    /// How many of them vote, the first ones; the others follow the log.
+    /// Number of voters, which are the first nodes. The others are learners.
     pub voters: u64,
-    /// Clients on each.
+    /// Clients per node.
     pub clients: u32,
-    /// How long faults happen, in virtual time.
+    /// Duration of fault injection, in virtual time.
     pub chaos: Duration,
-    /// Which faults happen.
+    /// The faults to choose from.
     pub faults: Vec<Fault>,
-    /// Whether the only voter's disk is lost and the cluster recovered, between two times of faults.
+    /// Whether the only voter's disk is lost and the cluster recovered, between two periods of faults.
     pub recovers: bool,
-    /// A bug put in on purpose, which the run must find.
+    /// A deliberate bug that the run must find.
     pub flaw: Option<Flaw>,
-    /// A lasting condition, which takes the place of the faults.
+    /// A lasting condition, used instead of the faults.
     pub condition: Option<Condition>,
 }
 
@@ -145,7 +145,7 @@ impl Default for Plan {
 }
 
 impl Plan {
-    /// The plan of this scenario: the one in which it shows most.
+    /// Returns the plan that best exercises a scenario.
     pub fn of(scenario: Scenario) -> Self {
         let plan = Self::default();
         match scenario {
@@ -176,12 +176,12 @@ impl Plan {
 }
 
 impl Plan {
-    /// The time until the next fault.
+    /// Returns a random delay until the next fault.
     pub(crate) fn pause(&self, rng: &mut StdRng) -> Duration {
         rng.random_range(PAUSE.0..PAUSE.1)
     }
 
-    /// The next fault.
+    /// Returns a random fault.
     pub(crate) fn draw(&self, rng: &mut StdRng) -> Act {
         let fault = self.faults.iter().choose(rng).copied().unwrap_or(Fault::Heal);
         let nodes = 1..=self.nodes;
@@ -222,7 +222,7 @@ impl Plan {
     }
 }
 
-/// All pairs of nodes on different sides.
+/// Returns all pairs of nodes on different sides.
 fn between(nodes: std::ops::RangeInclusive<u64>, side: impl Fn(u64) -> bool) -> Vec<(u64, u64)> {
     let pairs = nodes.clone().flat_map(|a| nodes.clone().map(move |b| (a, b)));
     pairs.filter(|(a, b)| side(*a) != side(*b)).collect()

@@ -1,9 +1,11 @@
-//! The only voter's disk is lost, and the other member goes on alone with what it has (`mesh recover`). Main type: [`Before`],
-//! what was until then.
+//! Simulates `mesh recover`: the only voter's disk is lost, and the other member continues alone with its own state.
 //!
-//! Raft's promise ends there: what the lost voter acknowledged alone is lost. What must hold instead: the survivor's state is
-//! one that the old history had (a prefix of it), no write is lost or doubled from then on, and the old member, whose disk
-//! turns up with the old history on it, disturbs nobody. That it is refused by its identity is `net`'s, and believed here.
+//! Raft's guarantee ends there, and writes that only the lost voter acknowledged are lost. These must hold instead:
+//!
+//! - The survivor's state is a prefix of the old history.
+//! - No later write is lost or applied twice.
+//! - The old member, whose disk reappears with the old history, has no effect. `net` rejects it by its identity, which
+//!   is assumed here.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,26 +28,26 @@ use crate::{
     world::World,
 };
 
-/// The machine whose disk is lost, and the one that goes on.
+/// The machine whose disk is lost. `SURVIVOR` is the one that continues.
 const LOST: u64 = 1;
 pub(crate) const SURVIVOR: u64 = 2;
 
-/// Longest time for which the survivor hears nothing before the loss: what is acknowledged meanwhile is lost.
+/// Maximum time for which the survivor is cut off before the loss. Writes acknowledged in that time are lost.
 const BEHIND: Duration = Duration::from_secs(3);
 
-/// How long the old member runs beside the new history: many elections.
+/// How long the old member runs next to the new history: many elections.
 const HAUNTING: Duration = Duration::from_secs(5);
 
-/// What was before a recovery, and what the new history began with.
+/// The history before a recovery, and the state that the new history started from.
 #[derive(Debug, Default)]
 pub struct Before {
-    /// What clients did and saw.
+    /// The clients' operations.
     pub operations: Vec<Operation>,
-    /// What the watcher of the lost voter was told.
+    /// The changes that the lost voter's watcher saw.
     pub told: Vec<Change>,
-    /// The survivor's revision, in the old history.
+    /// The survivor's revision in the old history.
     pub revision: u64,
-    /// What each register held, and how often it had been written.
+    /// Each register's value and write count.
     pub registers: Vec<(Value, i64)>,
 }
 
@@ -55,12 +57,12 @@ impl Before {
         Self { operations, told, revision: view.revision().0, registers: (0..client::KEYS).map(held).collect() }
     }
 
-    /// What a register held, and how often it had been written.
+    /// Returns a register's value and write count.
     pub fn register(&self, register: u32) -> (Value, i64) {
         self.registers.get(register as usize).copied().unwrap_or_default()
     }
 
-    /// The new history's beginning as operations of it.
+    /// Returns the new history's initial state as write operations.
     pub fn as_operations(&self) -> impl Iterator<Item = Operation> {
         let held = (0..client::KEYS).map(|register| (register, self.register(register).0));
         held.filter(|(_, value)| *value != 0).map(|(key, value)| Operation {
@@ -71,7 +73,7 @@ impl Before {
         })
     }
 
-    /// Acknowledged writes that the survivor did not have: what a recovery may cost.
+    /// Returns the number of acknowledged writes that the survivor did not have.
     pub fn lost(&self) -> usize {
         let later = self.told.iter().filter(|change| change.revision > self.revision);
         let later: BTreeSet<Value> = later.map(|change| change.value).collect();
@@ -80,17 +82,17 @@ impl Before {
     }
 }
 
-/// The survivor began with a state that the old history had: no write of it is missing beneath one that is there.
+/// Checks that the survivor started from a prefix of the old history.
 ///
 /// # Errors
-/// The register that holds something else.
+/// Names a register with an unexpected value.
 pub fn began_with_a_prefix(before: &Before) -> Result<(), String> {
     let mut folded: BTreeMap<&str, (Value, i64)> = BTreeMap::new();
     for change in before.told.iter().filter(|change| change.revision <= before.revision) {
         let (value, count) = folded.entry(&change.key).or_default();
         (*value, *count) = (change.value, *count + 1);
     }
-    // The newest entries may have been on their way to the survivor before the voter itself had them on disk.
+    // The last entries may have reached the survivor before the voter itself had persisted them.
     let ahead = before.told.last().map_or(0, |change| change.revision) < before.revision;
     let open = |key, value| {
         let unanswered = |operation: &Operation| operation.ending == Ending::Open && operation.key == key;
@@ -110,12 +112,12 @@ pub fn began_with_a_prefix(before: &Before) -> Result<(), String> {
 }
 
 impl World {
-    /// The voter's disk is lost; the other member founds a new history of what it has; the old member turns up beside it, and
-    /// is then wiped and becomes a member again. All faults are over when it begins.
+    /// Loses the voter's disk and recovers from the other member. The old member then reappears, is wiped and rejoins.
+    /// All faults are reverted first.
     pub(crate) fn lose_the_voter(&self, sim: &mut Hosts<'_>, chaos: &mut Chaos<'_>) {
         let mut rng = StdRng::seed_from_u64(self.seed);
         chaos.rest(sim);
-        // Else both disks would be lost: it may have been wiped just now.
+        // The survivor may just have been wiped, and then both disks would be lost.
         self.step_until(sim, "the survivor's log", || self.all_caught_up());
         sim.wire.cut(LOST, SURVIVOR);
         self.pass(sim, BEHIND.mul_f64(rng.random()));
@@ -129,7 +131,7 @@ impl World {
         if let Err(why) = self.recover(&self.machines[&SURVIVOR]) {
             return self.observe("recovers", recovers::refused(why));
         }
-        let start = |sim: &mut Hosts<'_>, number| sim.start(number).expect("a runtime needs nothing that is refused");
+        let start = |sim: &mut Hosts<'_>, number| sim.start(number).expect("building a runtime does not fail");
         start(sim, SURVIVOR);
         let leads =
             || self.nodes.lock().get(&SURVIVOR).is_some_and(|node| node.leadership().borrow().own_first_entry_applied);
@@ -145,7 +147,7 @@ impl World {
         start(sim, LOST);
     }
 
-    /// What `mesh recover` does, on a disk beside the old one.
+    /// Does what `mesh recover` does, on a new disk.
     fn recover(&self, survivor: &Machine) -> Result<(), RecoverError> {
         let recorded = Recorded::read(&survivor.power_on())?;
         let (operations, told) = (self.history.begin_anew(), self.seen[&LOST].changes());
@@ -164,7 +166,7 @@ impl World {
         self.nodes.lock().get(&SURVIVOR).map(|node| node.leadership().borrow().term)
     }
 
-    /// Time passes without a further fault.
+    /// Lets time pass without new faults.
     fn pass(&self, sim: &mut Hosts<'_>, length: Duration) {
         let end = sim.elapsed() + length;
         while sim.elapsed() < end {
@@ -172,7 +174,7 @@ impl World {
         }
     }
 
-    /// Whether this node belongs to a history that was given up.
+    /// Returns whether this node belongs to an abandoned history.
     pub(crate) fn is_forgotten(&self, id: NodeId) -> bool {
         self.wire.refuses(id)
     }

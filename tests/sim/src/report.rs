@@ -1,4 +1,4 @@
-//! What a run leaves. Main type: [`Report`].
+//! The result of a run.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -6,27 +6,27 @@ use store::View;
 
 use crate::{history::Operation, recovery::Before, watcher::Change};
 
-/// What a run leaves to be judged.
+/// The result of a run, against which the invariants are checked.
 #[derive(Debug)]
 pub struct Report {
-    /// The seed, to be printed with every complaint.
+    /// The seed, to be printed with every violation.
     pub seed: u64,
-    /// What clients did and saw.
+    /// The clients' operations.
     pub operations: Vec<Operation>,
-    /// What was seen to be wrong while it ran: invariant and complaint.
+    /// Violations observed during the run, as invariant and message.
     pub observed: Vec<(&'static str, String)>,
-    /// Hash of all that happened, in its order.
+    /// A hash of everything that happened, in order.
     pub trace: u64,
-    /// How often each kind of fault happened.
+    /// Number of faults of each kind.
     pub faults: BTreeMap<&'static str, u64>,
-    /// What the watcher of each node was told whose agreement did not end.
+    /// The changes seen by the watcher of each node on which Raft did not stop.
     pub watchers: Vec<Vec<Change>>,
-    /// What each node holds in the end.
+    /// Each node's final state.
     pub finals: Vec<View>,
-    /// What was before the cluster was recovered from one survivor, if it was.
+    /// The history before the recovery, if there was one.
     pub before: Option<Before>,
-    /// Virtual time that passed.
+    /// Elapsed virtual time.
     pub simulated: Duration,
-    /// Real time that it took.
+    /// Elapsed real time.
     pub real: Duration,
 }

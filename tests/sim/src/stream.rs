@@ -1,5 +1,4 @@
-//! One direction of a byte stream between two hosts: what was written on the one arrives on the other in its order, after
-//! a time that [`Wire`] draws. Main types: [`Reader`], [`Writer`].
+//! One direction of a byte stream between two hosts. Bytes arrive in order, after a random delay that [`Wire`] chooses.
 
 use std::{
     collections::VecDeque,
@@ -16,37 +15,37 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::wire::{Cargo, Wire};
 
-/// Bytes written that nobody has read yet, of one direction; a writer waits above it. As much as a QUIC stream's window.
+/// Maximum unread bytes per direction, above which the writer waits. Equal to a QUIC stream's window.
 const WINDOW_BYTES: usize = 1 << 20;
 
-/// What both ends of a direction share.
+/// State shared by both ends of one direction.
 #[derive(Debug, Default)]
 pub(crate) struct Pipe(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
     arrived: VecDeque<Bytes>,
-    /// Written and not read.
+    /// Bytes written but not yet read.
     under_way: usize,
-    /// When the last that was sent arrives: what follows does not overtake it.
+    /// Arrival time of the last data sent. Later data must not overtake it.
     due: Duration,
     finished: bool,
     reset: bool,
-    /// Nobody reads any more.
+    /// Whether the reader was dropped.
     deaf: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
 
 impl Pipe {
-    /// When what would arrive at `due` arrives, if it does not overtake what was sent before.
+    /// Returns the arrival time of data due at `due`, delayed so that it does not overtake earlier data.
     pub(crate) fn in_order(&self, due: Duration) -> Duration {
         let mut state = self.0.lock();
         state.due = state.due.max(due);
         state.due
     }
 
-    /// These bytes are there; returns whether somebody may still read them.
+    /// Delivers bytes. Returns whether the reader still exists.
     pub(crate) fn arrive(&self, bytes: Bytes) -> bool {
         self.change(|state| {
             state.arrived.push_back(bytes);
@@ -54,12 +53,12 @@ impl Pipe {
         })
     }
 
-    /// No more bytes follow.
+    /// Marks the end of the stream.
     pub(crate) fn finish(&self) {
         self.change(|state| state.finished = true);
     }
 
-    /// Nobody at the other end knows this stream.
+    /// Resets the stream, because the other end does not know it.
     pub(crate) fn reset(&self) {
         self.change(|state| {
             state.reset = true;
@@ -75,7 +74,7 @@ impl Pipe {
     }
 }
 
-/// The end at which bytes arrive.
+/// The receiving end.
 #[derive(Debug)]
 pub(crate) struct Reader(pub(crate) Arc<Pipe>);
 
@@ -112,7 +111,7 @@ impl Drop for Reader {
     }
 }
 
-/// The end from which bytes leave. Dropping it ends the stream, as far as the network lets the other end know.
+/// The sending end. Dropping it ends the stream, once the network delivers that.
 #[derive(Debug)]
 pub(crate) struct Writer {
     pub(crate) pipe: Arc<Pipe>,

@@ -1,8 +1,7 @@
-//! A hash of all that happened in a run, in its order: two runs of one seed must have the same. Functions: [`start`],
-//! [`note`], [`finish`].
+//! A hash of everything that happens in a run, in order. Two runs of one seed must have the same hash.
 //!
-//! Noted are faults, calls between nodes, clients' operations, what watchers were told, and each node's progress, with
-//! the step of each. A simulation lives on one thread, and so does its trace.
+//! It covers faults, calls between nodes, client operations, watch events and each node's progress, each with its step.
+//! The trace is thread-local, because a simulation runs on one thread.
 
 use std::{
     cell::{Cell, RefCell},
@@ -15,23 +14,23 @@ thread_local! {
     static NOW: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// Forgets what was noted before.
+/// Resets the trace.
 pub fn start() {
     TRACE.set(DefaultHasher::new());
     at(Duration::ZERO);
 }
 
-/// The step that ends at this virtual time begins.
+/// Starts the step that ends at this virtual time.
 pub fn at(now: Duration) {
     NOW.set(now);
 }
 
-/// Something happened, in this step.
+/// Records an event in the current step.
 pub fn note(what: &str, details: impl Hash) {
     TRACE.with_borrow_mut(|trace| (NOW.get(), what, details).hash(trace));
 }
 
-/// The hash of all that was noted.
+/// Returns the hash of all recorded events.
 pub fn finish() -> u64 {
     TRACE.with_borrow(|trace| trace.finish())
 }

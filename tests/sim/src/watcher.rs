@@ -1,4 +1,4 @@
-//! A watcher on each node, which goes on where it stopped. Main type: [`Seen`].
+//! A watcher on each node, which resumes where it stopped.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,38 +10,38 @@ use tokio::time::sleep;
 
 use crate::{client, flaw::Flaw, history::Value, trace};
 
-/// Pause before a watch is started again.
+/// Delay before restarting a watch.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// One change, as it was told.
+/// One change that a watcher saw.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Change {
-    /// Of which transaction.
+    /// The transaction's revision.
     pub revision: u64,
-    /// Of which record.
+    /// The record's key.
     pub key: String,
-    /// Its new value.
+    /// The new value.
     pub value: Value,
 }
 
-/// What one watcher was told, over all its node's lives.
+/// The changes that one watcher saw, across restarts of its node.
 #[derive(Clone, Debug, Default)]
 pub struct Seen(Arc<Mutex<Told>>);
 
 #[derive(Debug, Default)]
 struct Told {
-    /// The revision after which it begins.
+    /// The revision after which the watch starts.
     beginning: u64,
     changes: Vec<Change>,
 }
 
 impl Seen {
-    /// All changes, in the order told.
+    /// Returns all changes in the order received.
     pub fn changes(&self) -> Vec<Change> {
         self.0.lock().changes.clone()
     }
 
-    /// Another history begins after this revision.
+    /// Starts a new history after this revision.
     pub fn begin_anew(&self, beginning: u64) {
         *self.0.lock() = Told { beginning, changes: Vec::new() };
     }
@@ -51,7 +51,7 @@ impl Seen {
         Revision(told.changes.last().map_or(told.beginning, |change| change.revision))
     }
 
-    /// After which revision a watch goes on.
+    /// Returns the revision after which a watch resumes.
     fn resume(&self, flaw: Option<Flaw>) -> Revision {
         let last = self.last();
         match flaw {
@@ -61,10 +61,10 @@ impl Seen {
         }
     }
 
-    /// Watches until its node crashes.
+    /// Watches until the node crashes.
     ///
     /// # Panics
-    /// Where the window no longer reaches back: runs are too short for that.
+    /// Panics if the revision has left the watch window. Runs are too short for that.
     pub async fn watch(self, node: Arc<Node>, flaw: Option<Flaw>) {
         loop {
             let scope = Scope { prefix: "register/".into(), index: None };

@@ -1,5 +1,4 @@
-//! What the network does to calls, beyond what it does to messages: breaks streams, lets calls overtake each other,
-//! delivers them twice. Main type: [`Weather`].
+//! Network faults at the level of calls: broken streams, reordering and duplication.
 
 use std::{
     io,
@@ -13,50 +12,50 @@ use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::io::{AsyncRead, ReadBuf};
 
-/// Longest time after which a call arrives again.
+/// Maximum delay of a duplicated call.
 const LATE: Duration = Duration::from_secs(2);
 
-/// What is kept of a call that is to arrive again, in bytes; a longer one arrives cut.
+/// Maximum bytes recorded for a duplicated call. A longer one is replayed truncated.
 const REPEATED_BYTES: usize = 64 << 10;
 
-/// How it is now.
+/// The current fault rates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sky {
-    /// So many in a thousand reads break their stream.
+    /// Reads that break their stream, per 1,000.
     pub loss: u32,
-    /// So many in a thousand calls arrive again.
+    /// Calls that are duplicated, per 1,000.
     pub repeat: u32,
-    /// Calls are opened late by anything up to this.
+    /// Maximum delay of opening a call.
     pub shuffle: Duration,
 }
 
-/// Shared by all nodes of a run; its chances follow from the seed.
+/// The call-level faults of a run, shared by all nodes. Its randomness derives from the seed.
 #[derive(Clone, Debug)]
 pub struct Weather(Arc<Mutex<(Sky, StdRng)>>);
 
 impl Weather {
-    /// Fine weather.
+    /// Creates a network without faults.
     pub fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new((Sky::default(), StdRng::seed_from_u64(!seed)))))
     }
 
-    /// It becomes otherwise.
+    /// Changes the fault rates.
     pub fn change(&self, change: impl FnOnce(&mut Sky)) {
         change(&mut self.0.lock().0);
     }
 
-    /// It becomes fine.
+    /// Clears all faults.
     pub fn calm(&self) {
         self.change(|sky| *sky = Sky::default());
     }
 
-    /// How long the next call waits before it is opened.
+    /// Returns the delay before the next call is opened.
     pub(crate) fn lateness(&self) -> Duration {
         let (sky, rng) = &mut *self.0.lock();
         if sky.shuffle.is_zero() { Duration::ZERO } else { sky.shuffle.mul_f64(rng.random()) }
     }
 
-    /// After which time the next call is to arrive again, if it is.
+    /// Returns the delay after which the next call is duplicated, if it is.
     pub(crate) fn repeats(&self) -> Option<Duration> {
         let (sky, rng) = &mut *self.0.lock();
         (sky.repeat > 0 && rng.random_ratio(sky.repeat, 1000)).then(|| LATE.mul_f64(rng.random()))
@@ -68,14 +67,14 @@ impl Weather {
     }
 }
 
-/// What was read of a call, to be read again.
+/// The recorded bytes of a call, for replay.
 pub(crate) type Copied = Arc<Mutex<Vec<u8>>>;
 
-/// A stream in this weather.
+/// A stream that is subject to these faults.
 pub(crate) struct Exposed<R> {
     pub(crate) inner: R,
     pub(crate) weather: Weather,
-    /// Where what is read is written down too.
+    /// If set, records what is read.
     pub(crate) copied: Option<Copied>,
 }
 

@@ -1,8 +1,8 @@
-//! The network between the hosts: what is under way on each directed link, how long it takes, and what becomes of it when
-//! the link is cut or held. Main type: [`Wire`].
+//! The network between the hosts: the data in flight on each directed link, its latency, and what happens when a link
+//! is cut or held.
 //!
-//! A stream is opened without a round trip, as QUIC does on a connection that stands; what a new connection costs is the
-//! caller's to spend (`network.rs`). What a cut loses is sent again until it gets through: then it may be old.
+//! A stream opens without a round trip, as in QUIC on an established connection. The caller simulates the cost of a new
+//! connection (`network.rs`). Data lost to a cut is retransmitted until it gets through, so it may arrive late.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -21,28 +21,28 @@ use crate::{
     stream::{Pipe, Reader, Writer},
 };
 
-/// Shortest time that anything takes on its way.
+/// Minimum latency.
 const LEAST_LATENCY: Duration = Duration::from_micros(200);
 
-/// Times are drawn from an exponential distribution whose mean is this part of the longest: most are short, few are long.
+/// Latencies follow an exponential distribution whose mean is this fraction of the maximum.
 const MEAN_LATENCY: f64 = 0.2;
 
-/// Longest time from when a cut ends until what it lost is sent again: transports back off.
+/// Maximum delay from the end of a cut until retransmission, because transports back off.
 const RETRY: Duration = Duration::from_millis(250);
 
-/// Streams opened to a host that it has not accepted yet; more are refused.
+/// Maximum unaccepted streams per host. Further ones are refused.
 const BACKLOG: usize = 1024;
 
-/// What travels.
+/// A unit of data on a link.
 #[derive(Debug)]
 pub(crate) enum Cargo {
-    /// A stream begins: what the other end is to read, and what it is to write into.
+    /// Opens a stream, with the pipes that the other end reads and writes.
     Open(Arc<Pipe>, Arc<Pipe>),
-    /// Of a stream.
+    /// Data of a stream.
     Bytes(Arc<Pipe>, Bytes),
     /// The end of a stream.
     Finish(Arc<Pipe>),
-    /// This stream is not known.
+    /// The stream is unknown to the receiver.
     Reset(Arc<Pipe>),
 }
 
@@ -61,41 +61,41 @@ enum Condition {
     Held,
 }
 
-/// From one host to another.
+/// A directed link between two hosts.
 #[derive(Debug)]
 struct Link {
     condition: Condition,
     slowest: Duration,
-    /// Added to the time of every message.
+    /// Fixed delay added to every message.
     delay: Duration,
     bottleneck: Option<Bottleneck>,
-    /// By when it arrives, then in the order sent.
+    /// Ordered by arrival time, then by send order.
     under_way: BTreeMap<(Duration, u64), Cargo>,
-    /// Held, or lost and to be sent again.
+    /// Data that is held, or lost and awaiting retransmission.
     waiting: VecDeque<Cargo>,
 }
 
 #[derive(Debug)]
 struct Inner {
-    /// The end of the present step: nothing arrives in the step in which it was sent.
+    /// The end of the current step. Nothing arrives in the step in which it was sent.
     now: Duration,
     rng: StdRng,
     sent: u64,
     slowest: Duration,
     links: BTreeMap<(u64, u64), Link>,
     listeners: BTreeMap<u64, mpsc::Sender<(Reader, Writer)>>,
-    /// How often each host has begun to listen.
+    /// How often each host has started listening.
     lives: BTreeMap<u64, u64>,
-    /// Whose calls nobody answers.
+    /// Nodes whose calls are rejected.
     refused: BTreeSet<NodeId>,
 }
 
-/// Shared by all hosts of a run; its chances follow from the seed.
+/// The network shared by all hosts of a run. Its randomness derives from the seed.
 #[derive(Clone, Debug)]
 pub(crate) struct Wire(Arc<Mutex<Inner>>);
 
 impl Wire {
-    /// A whole network on which nothing takes longer than `slowest`.
+    /// Creates a healthy network with a maximum latency of `slowest`.
     pub(crate) fn new(seed: u64, slowest: Duration) -> Self {
         let (links, listeners, lives, refused) = Default::default();
         let rng = StdRng::seed_from_u64(seed);
@@ -111,7 +111,7 @@ impl Wire {
         })))
     }
 
-    /// A step begins that ends at this time.
+    /// Starts the step that ends at this time.
     pub(crate) fn tick(&self, now: Duration) {
         let inner = &mut *self.0.lock();
         inner.now = now;
@@ -124,7 +124,7 @@ impl Wire {
         sent.into_iter().for_each(|((from, to), due, cargo)| inner.place(from, to, due, cargo));
     }
 
-    /// The simulation's time. A host's own clock starts again when the host restarts.
+    /// Returns the simulation's time. A host's own clock resets when the host restarts.
     pub(crate) fn now(&self) -> Duration {
         self.0.lock().now
     }
@@ -134,7 +134,7 @@ impl Wire {
         self.change(from, to, |link| (link.delay, link.bottleneck) = (delay, bandwidth.map(Bottleneck::new)));
     }
 
-    /// The streams that others open to this host; refused to them once the receiver is gone.
+    /// Returns the streams that others open to this host. They are refused once the receiver is dropped.
     pub(crate) fn listen(&self, host: u64) -> mpsc::Receiver<(Reader, Writer)> {
         let (sender, receiver) = mpsc::channel(BACKLOG);
         let mut inner = self.0.lock();
@@ -143,44 +143,44 @@ impl Wire {
         receiver
     }
 
-    /// Changes with each start of a host: a connection to the former one is of no use.
+    /// Returns the host's start count. A connection made before a restart is invalid.
     pub(crate) fn life(&self, host: u64) -> u64 {
         self.0.lock().lives.get(&host).copied().unwrap_or(0)
     }
 
-    /// Nobody answers this node any more, as `net` holds it with members that are forgotten.
+    /// Rejects all calls of this node from now on, as `net` does for removed members.
     pub(crate) fn refuse(&self, id: NodeId) {
         self.0.lock().refused.insert(id);
     }
 
-    /// Whether nobody answers this node.
+    /// Returns whether this node's calls are rejected.
     pub(crate) fn refuses(&self, id: NodeId) -> bool {
         self.0.lock().refused.contains(&id)
     }
 
-    /// A new stream from the one host to the other.
+    /// Opens a stream from one host to another.
     pub(crate) fn open(&self, from: u64, to: u64) -> (Reader, Writer) {
         let (there, back) = <(Arc<Pipe>, Arc<Pipe>)>::default();
         self.send(from, to, Cargo::Open(there.clone(), back.clone()));
         self.ends(from, to, back, there)
     }
 
-    /// What the host `from` holds of a stream with `to`.
+    /// Returns the host `from`'s ends of a stream with `to`.
     fn ends(&self, from: u64, to: u64, read: Arc<Pipe>, written: Arc<Pipe>) -> (Reader, Writer) {
         (Reader(read), Writer { pipe: written, wire: self.clone(), from, to, finished: false })
     }
 
-    /// Whether what is sent now arrives.
+    /// Returns whether data sent now will arrive.
     pub(crate) fn is_whole(&self, from: u64, to: u64) -> bool {
         self.change(from, to, |link| link.condition == Condition::Whole)
     }
 
-    /// On its way, if the link lets it.
+    /// Sends data, subject to the link's condition.
     pub(crate) fn send(&self, from: u64, to: u64, cargo: Cargo) {
         self.0.lock().send(from, to, cargo);
     }
 
-    /// What arrives at this host in the present step; it finds it at its beginning.
+    /// Returns what arrives at this host in the current step. It is delivered at the step's start.
     pub(crate) fn arrived(&self, host: u64) -> Vec<(u64, Cargo)> {
         let mut inner = self.0.lock();
         let now = inner.now;
@@ -193,7 +193,7 @@ impl Wire {
         arrived
     }
 
-    /// Hands something over to the host it was sent to.
+    /// Delivers data to its destination host.
     pub(crate) fn hand_over(&self, host: u64, from: u64, cargo: Cargo) {
         match cargo {
             Cargo::Open(there, back) => {
@@ -214,7 +214,7 @@ impl Wire {
         }
     }
 
-    /// From now on nothing gets from the one host to the other, nor does what is under way.
+    /// Cuts a link, including the data in flight.
     pub(crate) fn cut(&self, from: u64, to: u64) {
         self.change(from, to, |link| {
             link.condition = Condition::Cut;
@@ -222,7 +222,7 @@ impl Wire {
         });
     }
 
-    /// From now on all gets through; what is held stays so.
+    /// Repairs a link. Held data stays held.
     pub(crate) fn repair(&self, from: u64, to: u64) {
         let inner = &mut *self.0.lock();
         let link = inner.link(from, to);
@@ -233,7 +233,7 @@ impl Wire {
         }
     }
 
-    /// From now on all that is sent waits, with what is under way.
+    /// Holds all data on a link, including the data in flight.
     pub(crate) fn hold(&self, from: u64, to: u64) {
         self.change(from, to, |link| {
             link.condition = Condition::Held;
@@ -241,7 +241,7 @@ impl Wire {
         });
     }
 
-    /// All that was held arrives at once, and from now on all gets through.
+    /// Delivers all held data at once, and repairs the link.
     pub(crate) fn release(&self, from: u64, to: u64) {
         let held = self.change(from, to, |link| {
             link.condition = Condition::Whole;
@@ -253,7 +253,7 @@ impl Wire {
         }
     }
 
-    /// From now on a message takes up to so long.
+    /// Sets a link's maximum latency.
     pub(crate) fn slow_down(&self, from: u64, to: u64, slowest: Duration) {
         self.change(from, to, |link| link.slowest = slowest);
     }

@@ -1,4 +1,4 @@
-//! Builds a cluster from a seed, troubles it, heals it, and reports. Main function: [`run`].
+//! Builds a cluster from a seed, injects faults, heals them and reports the result.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,13 +33,13 @@ use crate::{
     wire::Wire,
 };
 
-/// Longest virtual time for founding the cluster, and again for coming to rest after the faults.
+/// Maximum virtual time for bootstrapping the cluster, and again for converging after the faults.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Steps between two looks at who votes.
+/// Steps between checks of the voter set.
 const LOOK_STEPS: u64 = 16;
 
-/// What the stages of a run go through; clients and nodes follow it.
+/// The stage of a run, which clients and nodes follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
     Founding,
@@ -47,7 +47,7 @@ pub(crate) enum Stage {
     Rest,
 }
 
-/// What outlives a node's crash.
+/// The state of a run that outlives node crashes.
 pub(crate) struct World {
     pub(crate) plan: Plan,
     pub(crate) seed: u64,
@@ -63,22 +63,22 @@ pub(crate) struct World {
     pub(crate) lives: Mutex<u32>,
     pub(crate) before: Mutex<Option<Before>>,
     steps: Mutex<u64>,
-    /// Each node's progress and term as last noted.
+    /// Each node's last traced progress and term.
     noted: Mutex<BTreeMap<u64, (u64, u64)>>,
-    /// Who led in each term.
+    /// The leader of each term.
     leaders: Mutex<BTreeMap<u64, u64>>,
-    /// Nodes whose agreement ended by itself.
+    /// Nodes on which Raft stopped by itself.
     broken: Mutex<BTreeSet<u64>>,
     observed: Mutex<Vec<(&'static str, String)>>,
 }
 
-/// Runs one cluster through chaos and healing. What goes wrong on the way is in the report.
+/// Runs one cluster through faults and healing. Violations are in the report.
 pub fn run(seed: u64, plan: &Plan) -> Report {
     let began = Instant::now();
     consensus::seed_thread(seed);
     trace::start();
     let world = Arc::new(World::new(seed, plan));
-    let mut sim = build(&world).expect("a runtime needs nothing that the system may refuse");
+    let mut sim = build(&world).expect("building a runtime does not fail");
     let gone = |number| drop(world.nodes.lock().remove(&number));
     let mut chaos =
         Chaos::new(&world.machines, &world.weather, gone, |number| world.may_be_lost(number), || world.all_caught_up());
@@ -143,23 +143,24 @@ impl World {
         }
     }
 
-    /// The node that each machine is now, unless it is forgotten.
+    /// Returns each machine's current node ID, excluding removed nodes.
     pub(crate) fn ids(&self) -> BTreeSet<NodeId> {
         self.machines.values().map(|machine| machine.id()).filter(|id| !self.is_forgotten(*id)).collect()
     }
 
-    /// Those of them that are to vote.
+    /// Returns the desired voters.
     pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
         let voters = self.machines.iter().filter(|(number, _)| self.votes(**number));
         voters.map(|(_, machine)| machine.id()).collect()
     }
 
-    /// Whether the node of this machine is to vote.
+    /// Returns whether this machine's node should be a voter.
     fn votes(&self, number: u64) -> bool {
         if self.before.lock().is_some() { number == SURVIVOR } else { number <= self.plan.voters }
     }
 
-    /// Whether this machine's disk may be lost: it follows only, or a leader knows more than two voters with all of the log.
+    /// Returns whether this machine's disk may be lost: it is a learner, or a leader has the full set of more than two
+    /// voters.
     fn may_be_lost(&self, number: u64) -> bool {
         if !self.votes(number) {
             return true;
@@ -173,7 +174,7 @@ impl World {
         all.len() > 2 && self.nodes.lock().values().filter(|node| leads(node)).any(whole)
     }
 
-    /// Whether a leader knows of all machines that they are there and have all of the log.
+    /// Returns whether all machines are up and a leader knows that they have the whole log.
     pub(crate) fn all_caught_up(&self) -> bool {
         let all = self.ids();
         let knows = |node: &Arc<Node>| {
@@ -184,7 +185,7 @@ impl World {
         self.nodes.lock().len() == all.len() && self.nodes.lock().values().any(knows)
     }
 
-    /// Whether all machines are up, none says that it has forgotten what it promised, and each knows that all vote who should.
+    /// Returns whether all machines are up, none reports a rollback, and each sees the desired voter set.
     pub(crate) fn all_vote(&self) -> bool {
         let voters = self.voters();
         let agrees = |status: &consensus::Status| !status.rewound && !status.changing && status.voters == voters;
@@ -199,7 +200,7 @@ impl World {
         }
     }
 
-    /// The agreement of this node has ended although its disk is as it was promised to be.
+    /// Records that Raft stopped on a node, unless its machine lost power. Never returns.
     pub(crate) async fn breaks(&self, id: u64, why: &str) -> io::Result<()> {
         if !self.machines[&id].is_off() {
             self.observe("survival", survival::ended(id, why));
@@ -208,7 +209,7 @@ impl World {
         std::future::pending().await
     }
 
-    /// Steps until something is so, or complains.
+    /// Steps until `done` holds. Records a violation and returns false on timeout.
     pub(crate) fn step_until(&self, sim: &mut Hosts<'_>, what: &str, done: impl Fn() -> bool) -> bool {
         let end = sim.elapsed() + PATIENCE;
         while !done() {
@@ -252,7 +253,7 @@ impl World {
         }
     }
 
-    /// Machines whose nodes are not to vote until they were learners.
+    /// Returns the number of machines that must not vote until they have been learners.
     fn rewound(&self) -> u64 {
         self.machines.values().filter(|machine| machine.is_rewound()).count() as u64
     }
@@ -272,7 +273,7 @@ impl World {
     }
 
     fn trouble(&self, sim: &mut Hosts<'_>, chaos: &mut Chaos<'_>) {
-        let again = u64::from(self.before.lock().is_some()); // other faults than before
+        let again = u64::from(self.before.lock().is_some()); // Use different faults than before the recovery.
         let mut rng = StdRng::seed_from_u64(self.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(again));
         let end = sim.elapsed() + self.plan.chaos;
         let mut next = sim.elapsed();
@@ -290,15 +291,15 @@ impl World {
     fn rest(&self, sim: &mut Hosts<'_>) {
         let whole = |id: &u64| !self.broken.lock().contains(id);
         let all_read = || self.machines.keys().filter(|id| whole(id)).all(|id| self.finals.lock().contains_key(id));
-        if !self.step_until(sim, "coming to rest", all_read) {
+        if !self.step_until(sim, "converging", all_read) {
             return;
         }
         let vote = || self.machines.values().all(|machine| !machine.is_rewound());
-        if !self.step_until(sim, "the vote of a node whose disk was put back", vote) {
+        if !self.step_until(sim, "the vote of a node whose disk was rolled back", vote) {
             return;
         }
         let newest = |changes: &Seen| changes.changes().last().map(|change| change.revision);
-        self.step_until(sim, "the watchers' last news", || {
+        self.step_until(sim, "the watchers' last events", || {
             let mut told = self.seen.iter().filter(|(id, _)| whole(id)).map(|(_, seen)| newest(seen));
             let first = told.next();
             told.all(|last| Some(last) == first)

@@ -1,10 +1,10 @@
-//! No run of any seed violates an invariant; which there are is in `sim::invariants`.
+//! Checks that no seed violates any of the invariants in `sim::invariants`.
 
 use std::path::Path;
 
 use sim::{child, plan::Scenario};
 
-/// Seeds of each other world: its faults or states are fewer.
+/// Seeds for each of the other scenarios, which have fewer faults or states.
 const SEEDS: usize = 20;
 
 fn check(scenario: Scenario, seeds: &[u64]) {
@@ -20,26 +20,26 @@ fn check_some(scenario: Scenario) {
 }
 
 #[test]
-fn all_invariants_hold_whatever_fails() {
+fn invariants_hold_under_all_faults() {
     check(Scenario::Sound, &sim::seeds());
 }
 
 #[test]
-fn two_members_lose_nothing_whatever_fails_but_the_only_voters_disk() {
+fn two_members_lose_nothing_unless_voter_disk_is_lost() {
     check_some(Scenario::Pair);
 }
 
 #[test]
-fn a_survivor_of_two_goes_on_with_what_it_had_and_the_old_member_disturbs_nobody() {
+fn survivor_recovers_prefix_and_old_member_has_no_effect() {
     check_some(Scenario::Recovered);
 }
 
 #[test]
-fn one_disk_that_lies_about_its_syncs_costs_nothing_while_the_others_agree() {
+fn one_disk_ignoring_syncs_loses_nothing() {
     check_some(Scenario::Liar);
 }
 
 #[test]
-fn a_disk_that_is_put_back_costs_nothing_also_when_all_restart_at_once() {
+fn rolled_back_disk_loses_nothing_even_if_all_restart() {
     check_some(Scenario::Rewound);
 }

@@ -9,7 +9,7 @@ use sim::{child, liveness::Condition, plan::Scenario};
 const SEEDS: usize = 6;
 
 #[test]
-fn the_cluster_makes_progress_under_every_lasting_condition() {
+fn makes_progress_under_every_lasting_condition() {
     let seeds = sim::seeds();
     let mut violations = Vec::new();
     for condition in Condition::ALL {

@@ -1,11 +1,11 @@
-//! The same seed is the same run, to the last message, in another process too; another seed is another.
+//! Checks that a seed reproduces the same run in another process, and that another seed does not.
 
 use std::path::Path;
 
 use sim::{child, plan::Scenario};
 
 #[test]
-fn the_same_seed_leaves_the_same_trace() {
+fn same_seed_produces_same_trace() {
     let run = |seed| child::run(Path::new(env!("CARGO_BIN_EXE_sim")), seed, Scenario::Sound).trace;
     let first = run(1);
     assert!(!first.is_empty(), "the run did not end");

@@ -1,13 +1,13 @@
-//! The simulation finds what it is for: each bug put in on purpose violates an invariant that it names.
+//! Checks that the simulation detects each deliberate bug through the expected invariant.
 
 use std::path::Path;
 
 use sim::{child, flaw::Flaw, plan::Scenario};
 
-/// Runs in which a bug must show.
+/// Runs within which a bug must be found.
 const TRIES: u64 = 16;
 
-/// Which invariants speak of each bug.
+/// The invariants that detect each bug.
 const EXPECTED: [(Flaw, &[&str]); Flaw::ALL.len()] = [
     (Flaw::AcknowledgeBeforeSync, &["nothing_lost"]),
     (Flaw::ResumeLeadership, &["nothing_lost", "replicas_agree", "watchers_agree", "linearizable"]),
@@ -22,7 +22,7 @@ const EXPECTED: [(Flaw, &[&str]); Flaw::ALL.len()] = [
     (Flaw::ForgetVotes, &["one_leader_a_term"]),
 ];
 
-/// The first seed that finds this, and the invariant that tells of it.
+/// Returns the first seed that finds the bug, and the violated invariant.
 fn find(flaw: Flaw, expected: &[&str]) -> Option<(u64, String)> {
     (1..=TRIES).find_map(|seed| {
         let findings = child::run(Path::new(env!("CARGO_BIN_EXE_sim")), seed, Scenario::Flawed(flaw));
@@ -32,10 +32,10 @@ fn find(flaw: Flaw, expected: &[&str]) -> Option<(u64, String)> {
 }
 
 #[test]
-fn each_bug_put_in_on_purpose_is_found_and_named() {
+fn finds_each_deliberate_bug() {
     for (flaw, expected) in EXPECTED {
         let found = find(flaw, expected);
         println!("{}: {found:?}", flaw.name());
-        assert!(found.is_some(), "{}: {TRIES} runs looked sound", flaw.name());
+        assert!(found.is_some(), "{}: {TRIES} runs found no violation", flaw.name());
     }
 }

@@ -1,21 +1,21 @@
-//! No endpoint is withdrawn that can be reached, and none used that cannot, in any world: see `sim::deciders::withdrawal`.
+//! Checks that reachable endpoints are used and unreachable ones are withdrawn, in the withdrawal model.
 
 use std::time::Duration;
 
 use sim::deciders::{Size, withdrawal};
 
-/// Worlds of an hour each.
+/// Number of simulations, of one hour each.
 const WORLDS: u64 = 50;
 
 #[test]
-fn the_dead_are_not_used_the_reachable_are_and_a_cut_off_node_changes_nothing() {
+fn withdraws_only_dead_peers_and_freezes_when_isolated() {
     let size = |seed| Size { nodes: 2 + seed % 8, life: Duration::from_secs(3600) };
     let decisions: u64 = (1..=WORLDS).map(|seed| decisions(seed, size(seed))).sum();
     assert!(decisions > WORLDS, "too little happened: {decisions} decisions");
 }
 
 #[test]
-fn the_same_holds_among_5000_nodes() {
+fn holds_with_5000_nodes() {
     let decisions = decisions(1, Size { nodes: 5000, life: Duration::from_secs(300) });
     assert!(decisions > 1000, "too little happened: {decisions} decisions");
 }

@@ -1,4 +1,4 @@
-//! News of members, put onto what a node knows.
+//! Tests incremental updates of the membership feed.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ fn a_member(id: u64) -> Member {
     }
 }
 
-/// A store that takes one command after the other.
+/// A store that applies commands in sequence.
 #[derive(Default)]
 struct World(State, u64);
 
@@ -48,11 +48,11 @@ impl World {
     }
 
     fn feed(&self) -> Feed {
-        Feed::of(&self.0.view()).expect("it is founded")
+        Feed::of(&self.0.view()).expect("the cluster exists")
     }
 
     fn news(&self, known: &Feed) -> Option<Feed> {
-        News::of(&self.0.view(), known.revision).expect("it is founded").onto(known)
+        News::of(&self.0.view(), known.revision).expect("the cluster exists").onto(known)
     }
 }
 
@@ -72,7 +72,7 @@ fn founded() -> World {
 }
 
 #[test]
-fn news_make_the_same_as_all_of_it() {
+fn incremental_updates_equal_full_feed() {
     let mut world = founded();
     let steps: [fn(&mut World); 5] = [
         |_| {},
@@ -93,16 +93,16 @@ fn news_make_the_same_as_all_of_it() {
 }
 
 #[test]
-fn news_tell_of_changed_members_only() {
+fn update_contains_only_changed_members() {
     let mut world = founded();
     let known = world.feed();
     world.joins(6);
-    let news = News::of(&world.0.view(), known.revision).expect("it is founded");
+    let news = News::of(&world.0.view(), known.revision).expect("the cluster exists");
     assert_eq!(news.changed.members, [Arc::new(a_member(6))]);
 }
 
 #[test]
-fn only_who_changed_is_put_into_the_table_unless_somebody_went() {
+fn changed_since_lists_changes_unless_member_removed() {
     let mut world = founded();
     let first = world.feed();
     let moved = Member { zone: "z".into(), ..a_member(3) };
@@ -111,13 +111,13 @@ fn only_who_changed_is_put_into_the_table_unless_somebody_went() {
     let second = world.feed();
     assert_eq!(second.changed_since(&first), Some(vec![&moved, &a_member(6)]));
     assert_eq!(second.changed_since(&second), Some(Vec::new()));
-    assert_eq!(first.changed_since(&second), None, "the last one is missing");
+    assert_eq!(first.changed_since(&second), None, "a member was removed");
     world.apply(remove(&a_member(2), RequestId(0)));
     assert_eq!(world.feed().changed_since(&second), None);
 }
 
 #[test]
-fn a_feed_from_further_on_is_no_base_for_an_older_state() {
+fn newer_feed_is_not_used_as_base_for_older_view() {
     let mut world = founded();
     let (view, expect) = (world.0.view(), world.feed());
     world.write(vec![put(keys::member(NodeId(3)), &Member { zone: "z".into(), ..a_member(3) })]);
@@ -125,10 +125,10 @@ fn a_feed_from_further_on_is_no_base_for_an_older_state() {
 }
 
 #[test]
-fn who_missed_something_asks_for_all() {
+fn missed_update_requires_full_feed() {
     let world = founded();
     let known = world.feed();
     let lost = Feed { members: known.members[1..].to_vec(), ..known.clone() };
     assert_eq!(world.news(&lost), None);
-    assert_eq!(world.news(&Feed { incarnation: 1, ..known }), None, "another history");
+    assert_eq!(world.news(&Feed { incarnation: 1, ..known }), None, "different incarnation");
 }

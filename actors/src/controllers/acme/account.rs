@@ -1,4 +1,4 @@
-//! Our account with an authority: made once, and kept in a Secret. Main function: [`ready`].
+//! Creates the ACME account once and stores it in a Secret.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -20,13 +20,13 @@ use store::View;
 use super::order::trouble;
 use super::{NAMESPACE, Trouble};
 
-/// The Secret with the account's key and the thumbprint that nodes answer with. Voters read it.
+/// The Secret that holds the account key and the thumbprint for challenge responses. Voters read it.
 pub(crate) const ACCOUNT: &str = "mesh-acme-account";
 
-/// Largest answer of an authority, in bytes: a chain of certificates.
+/// Maximum size of a response from the CA, in bytes. The largest is a certificate chain.
 const ANSWER_BYTES: usize = 1 << 20;
 
-/// Asks by this machine's own connections.
+/// Adapts this node's HTTP client for `instant_acme`.
 pub(super) struct Asking(pub(super) Arc<Http>);
 
 impl HttpClient for Asking {
@@ -49,7 +49,7 @@ impl HttpClient for Asking {
     }
 }
 
-/// The account with the authority that is set: the known one, or a new one.
+/// Returns the stored account for the configured CA, or registers a new one.
 pub(super) async fn ready(client: &Client, view: &View, settings: &Settings) -> Result<Account, Trouble> {
     let http = Http::trusting(&settings.authority).map_err(|error| Trouble::new(format!("ca.crt: {error}")))?;
     let asking = || Box::new(Asking(Arc::new(http)));
@@ -81,6 +81,6 @@ pub(super) async fn ready(client: &Client, view: &View, settings: &Settings) -> 
             client.create(&SECRET, NAMESPACE, &json!({ "metadata": metadata, "stringData": data })).await
         }
     };
-    written.map_err(|error| Trouble::new(format!("Secret {NAMESPACE}/{ACCOUNT} was not written: {error}")))?;
+    written.map_err(|error| Trouble::new(format!("failed to write Secret {NAMESPACE}/{ACCOUNT}: {error}")))?;
     Ok(account)
 }

@@ -1,4 +1,4 @@
-//! One certificate, from the order to its end. Main function: [`order`]. Spec: RFC 8555, section 7.4.
+//! Runs one ACME order to completion. See RFC 8555, section 7.4.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,39 +9,39 @@ use instant_acme::{
 
 use super::{PAUSE, PAUSE_LIMITED, PAUSE_UNHEARD, Trouble};
 
-/// How long an authority may take to look, and to sign.
+/// Polling policy while the CA validates the challenges and while it signs.
 const PATIENCE: RetryPolicy =
     RetryPolicy::new().initial_delay(Duration::from_millis(500)).backoff(1.5).timeout(Duration::from_secs(90));
 
-/// What is to be done about each kind of problem (RFC 8555, section 6.7).
+/// Suggested fix for each ACME problem type (RFC 8555, section 6.7).
 const REMEDIES: &[(&str, &str)] = &[
-    ("dns", "have the host's name lead to the nodes"),
-    ("connection", "let port 80 of the nodes be reached from outside"),
-    ("unauthorized", "the host's name leads to another server: have it lead to the nodes"),
-    ("incorrectResponse", "the host's name leads to another server: have it lead to the nodes"),
-    ("caa", "let a CAA record of the host name this authority"),
-    ("rejectedIdentifier", "this authority gives nothing for this name"),
-    ("externalAccountRequired", "this authority wants an account of its own kind: use cert-manager"),
-    ("userActionRequired", "read the authority's new terms, and delete Secret kube-system/mesh-acme-account"),
+    ("dns", "point the host's DNS record at the nodes"),
+    ("connection", "make port 80 of the nodes reachable from outside"),
+    ("unauthorized", "the host name resolves to another server; point it at the nodes"),
+    ("incorrectResponse", "the host name resolves to another server; point it at the nodes"),
+    ("caa", "allow this CA in a CAA record of the host"),
+    ("rejectedIdentifier", "this CA does not issue certificates for this name"),
+    ("externalAccountRequired", "this CA requires an external account binding; use cert-manager"),
+    ("userActionRequired", "read the CA's new terms of service, then delete Secret kube-system/mesh-acme-account"),
     ("accountDoesNotExist", "delete Secret kube-system/mesh-acme-account"),
-    ("rateLimited", "this authority has a limit: wait, or use its test directory for trials"),
+    ("rateLimited", "the CA's rate limit was reached; wait, or use its staging directory for tests"),
 ];
 
-/// What was had, PEM both.
+/// An issued certificate and its private key, both in PEM format.
 #[derive(Debug)]
 pub(super) struct Had {
-    /// With those that vouch for it.
+    /// The full chain.
     pub(super) certificate: String,
     pub(super) key: String,
 }
 
-/// Orders a certificate for these hosts; every node answers for them already.
+/// Orders a certificate for `hosts`. The nodes must already serve the challenges for them.
 pub(super) async fn order(account: &Account, hosts: &BTreeSet<String>) -> Result<Had, Trouble> {
     let hosts: Vec<Identifier> = hosts.iter().cloned().map(Identifier::Dns).collect();
     let mut order = account.new_order(&NewOrder::new(&hosts)).await.map_err(|error| trouble(&error))?;
     match certified(&mut order).await {
         Ok(had) => Ok(had),
-        // The order only says that it failed: each host says why.
+        // The order only reports that it failed. The reason is in the per-host authorizations.
         Err(error) => Err(refused(&mut order).await.map_or_else(|| trouble(&error), |why| told(&why))),
     }
 }
@@ -56,13 +56,13 @@ async fn certified(order: &mut Order) -> Result<Had, Error> {
         }
     }
     if order.poll_ready(&PATIENCE).await? != OrderStatus::Ready {
-        return Err(Error::Str("the authority refused"));
+        return Err(Error::Str("the CA rejected the order"));
     }
     let key = order.finalize().await?;
     Ok(Had { certificate: order.poll_certificate(&PATIENCE).await?, key })
 }
 
-/// The first problem that a host has.
+/// Returns the first challenge error among the order's authorizations.
 async fn refused(order: &mut Order) -> Option<Problem> {
     let mut hosts = order.authorizations();
     while let Some(Ok(mut host)) = hosts.next().await {
@@ -74,11 +74,11 @@ async fn refused(order: &mut Order) -> Option<Problem> {
     None
 }
 
-/// In words, with the remedy.
+/// Converts an ACME error to a message with a suggested fix.
 pub(super) fn trouble(error: &Error) -> Trouble {
     match error {
         Error::Api(problem) => told(problem),
-        Error::Timeout(_) => Trouble::new("the authority took too long"),
+        Error::Timeout(_) => Trouble::new("timed out waiting for the CA"),
         Error::Other(unheard) => Trouble { words: unheard.to_string(), pause: PAUSE_UNHEARD },
         other => Trouble::new(other.to_string()),
     }
@@ -87,7 +87,7 @@ pub(super) fn trouble(error: &Error) -> Trouble {
 fn told(problem: &Problem) -> Trouble {
     let kind = problem.r#type.as_deref().unwrap_or_default();
     let kind = kind.rsplit(':').next().unwrap_or_default();
-    let detail = problem.detail.as_deref().unwrap_or("the authority refused");
+    let detail = problem.detail.as_deref().unwrap_or("the CA rejected the request");
     let details = problem.subproblems.iter().filter_map(|one| one.detail.as_deref());
     let detail = [detail].into_iter().chain(details).collect::<Vec<_>>().join("; ");
     let remedy = REMEDIES.iter().find(|(known, _)| *known == kind).map(|(_, remedy)| format!(": {remedy}"));

@@ -1,4 +1,5 @@
-//! Whether the nodes answer what an authority will ask: it may ask any of them, and counts what fails. Main function: [`answered`].
+//! Checks that the nodes serve HTTP-01 challenges before ordering. The CA may contact any node, and it rate-limits
+//! failed validations.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -20,19 +21,20 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{PAUSE_UNHEARD, Trouble};
 
-/// How long until all nodes have heard what to answer.
+/// Time allowed for the challenge configuration to reach all nodes.
 const TOLD: Duration = Duration::from_secs(15);
 
-/// Between two questions to one node.
+/// Interval between probes of one node.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// How long one answer may take.
+/// Timeout of one probe.
 const LIMIT: Duration = Duration::from_secs(2);
 
-/// Longest answer that is read, in bytes.
+/// Maximum response size, in bytes.
 const ANSWER_BYTES: usize = 4 << 10;
 
-/// Waits until every node that is ready answers for a host of this wish. Goes on without those that do not, if any does.
+/// Waits until every Ready node serves challenges for the first requested host. After the timeout, one such node is
+/// enough.
 pub(super) async fn answered(
     view: &View,
     excluded: &OrdSet<String>,
@@ -47,7 +49,8 @@ pub(super) async fn answered(
         true => Ok(()),
         false => Err(Trouble {
             words: format!(
-                "no node answers for it at port {HTTP}: another program or a Service of type LoadBalancer has that port"
+                "no node serves the ACME challenge on port {HTTP}: another process or a Service of type \
+                 LoadBalancer uses that port"
             ),
             pause: PAUSE_UNHEARD,
         }),
@@ -84,7 +87,7 @@ async fn answers(node: SocketAddr, host: &str, thumbprint: &str, until: Instant)
 async fn ask(node: SocketAddr, host: &str, token: &str) -> Option<Bytes> {
     let stream = TcpStream::connect(node).await.ok()?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.ok()?;
-    // Ends with the answer.
+    // The task exits after the response.
     tokio::spawn(connection);
     let request = Request::get(format!("/.well-known/acme-challenge/{token}")).header(header::HOST, host);
     let answer = sender.send_request(request.body(Empty::<Bytes>::new()).ok()?).await.ok()?;

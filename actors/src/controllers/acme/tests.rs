@@ -1,4 +1,5 @@
-//! Orders against a small authority of RFC 8555: it takes each answer's word that a host is ours, but for those that it does not find.
+//! Tests orders against a minimal RFC 8555 server. It accepts every challenge, except for hosts whose name starts with
+//! `lost`.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -18,7 +19,7 @@ use tokio::net::TcpListener;
 
 use super::*;
 
-/// What the authority knows of an order.
+/// The fake CA's state for the current order.
 #[derive(Default)]
 struct Known {
     hosts: Vec<String>,
@@ -133,7 +134,7 @@ fn sign(request: &str) -> String {
 }
 
 #[tokio::test]
-async fn an_authority_gives_a_certificate_or_says_why_not() {
+async fn order_returns_certificate_or_explains_failure() {
     let authority = Authority::start().await;
     let asking = Box::new(account::Asking(Arc::new(Http::trusting("").unwrap())));
     let new = NewAccount { contact: &[], terms_of_service_agreed: true, only_return_existing: false };
@@ -149,8 +150,8 @@ async fn an_authority_gives_a_certificate_or_says_why_not() {
     assert!(matches!(acme::due(&secret, &hosts, "x", "2026-12-01T00:00:00Z".parse().unwrap()), Due::At(_)), "{had:?}");
     assert!(had.key.starts_with("-----BEGIN PRIVATE KEY-----"));
     for (hosts, words, pause) in [
-        (&["a.test", "lost.test"][..], "no address for lost.test (dns): have the host's name lead to the nodes", PAUSE),
-        (&["often.test"], "too many (rateLimited): this authority has a limit", PAUSE_LIMITED),
+        (&["a.test", "lost.test"][..], "no address for lost.test (dns): point the host's DNS record at the nodes", PAUSE),
+        (&["often.test"], "too many (rateLimited): the CA's rate limit was reached", PAUSE_LIMITED),
     ] {
         let trouble = order(hosts).await.unwrap_err();
         assert!(trouble.words.starts_with(words) && trouble.pause == pause, "{trouble:?}");

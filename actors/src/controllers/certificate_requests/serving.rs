@@ -1,5 +1,5 @@
-//! Keeps the signer `kubernetes.io/kubelet-serving` from issuing a certificate that passes for the API server, even if the request
-//! was approved. Main function: [`check`].
+//! Prevents the signer `kubernetes.io/kubelet-serving` from issuing a certificate that could impersonate the API
+//! server, even if the request was approved.
 
 use std::net::IpAddr;
 
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_request_gets_a_worker_or_a_stranger_a_name_of_the_api_server() {
+    fn never_issues_api_server_names_to_workers_or_non_members() {
         let member = |name: &str, last: u8, is_worker| Names {
             name: name.into(),
             addresses: vec![[192, 0, 2, last].into()],

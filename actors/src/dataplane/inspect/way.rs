@@ -1,4 +1,4 @@
-//! Which way a connection takes, and where it ends. Pure. Main function: [`follow`].
+//! Computes the paths that a connection can take and where each one ends. Performs no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -11,59 +11,59 @@ use net_pod::services::{self, Frontend, ObjectKey, Service, Slice, Topology};
 use network_policy::{ClusterPolicy, Direction, End, Judgement, Pod, Policy, Protocol, judge_all};
 use serde::{Deserialize, Serialize};
 
-/// What is known of the cluster.
+/// The cluster state that a trace is computed from.
 #[derive(Debug, Default)]
 pub(super) struct Facts {
     pub(super) pods: BTreeMap<ObjectKey, Pod>,
-    /// Pods without addresses of their own: on their node's network, or ended.
+    /// Pods without their own addresses: host-network or terminated pods.
     pub(super) on_node: BTreeSet<ObjectKey>,
     pub(super) namespaces: BTreeMap<String, Vec<(String, String)>>,
     pub(super) policies: BTreeMap<ObjectKey, Policy>,
-    /// Those of administrators, by kind and name.
+    /// Cluster-wide policies, by kind and name.
     pub(super) cluster: BTreeMap<String, ClusterPolicy>,
     pub(super) services: BTreeMap<ObjectKey, Service>,
     pub(super) slices: BTreeMap<ObjectKey, Slice>,
     pub(super) members: Vec<Arc<Member>>,
-    /// The node that asks, and which others it reaches.
+    /// The node that runs the trace. `paths` says which peers it reaches.
     pub(super) own: NodeId,
     pub(super) paths: BTreeMap<NodeId, bool>,
 }
 
-/// What becomes of a connection.
+/// The result of tracing a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Inspected {
-    /// Who opens it.
+    /// The source pod.
     pub from: String,
-    /// What is asked, and over which protocol.
+    /// The destination and protocol.
     pub to: String,
-    /// Whether all ways lead to somebody.
+    /// Whether every path reaches its destination.
     pub reached: bool,
-    /// The ways it may take: one for each endpoint of a Service.
+    /// The possible paths, one per endpoint of a Service.
     pub ways: Vec<Way>,
 }
 
-/// One way.
+/// One path of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Way {
-    /// Where it leads, after a Service's address was translated.
+    /// The destination after Service address translation.
     pub end: String,
-    /// Whether it gets there.
+    /// Whether the connection reaches the destination.
     pub reached: bool,
-    /// What it passes; the last one may drop it.
+    /// The steps on the path. The last one may drop the packet.
     pub steps: Vec<Step>,
 }
 
-/// Something that a packet passes.
+/// One step on a packet's path.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Step {
-    /// What.
+    /// Name of the step.
     pub at: String,
-    /// Whether it gets through.
+    /// Whether the packet passes.
     pub passes: bool,
-    /// Why.
+    /// The reason.
     pub why: String,
 }
 
@@ -73,12 +73,12 @@ impl Step {
     }
 }
 
-/// Follows a connection. An error says what is not there.
+/// Traces a connection. The error says which object or port does not exist.
 pub(super) fn follow(facts: &Facts, from: &str, to: &str, protocol: &str) -> Result<Inspected, String> {
     let from = named(from, "default");
     let pod = facts.pods.get(&from).ok_or_else(|| missing(facts, &from))?;
     let (what, port) =
-        to.rsplit_once(':').ok_or_else(|| format!("{to:?} has no port: give NAME:PORT or ADDRESS:PORT"))?;
+        to.rsplit_once(':').ok_or_else(|| format!("{to:?} has no port: use NAME:PORT or ADDRESS:PORT"))?;
     let asked = Asked { protocol: Protocol::read(&protocol.to_uppercase()), port };
     let source = facts.node_of(pod);
     let ends = ends(facts, (&from, pod), what, &asked, source)?;
@@ -100,7 +100,7 @@ struct Asked<'a> {
 
 impl Asked<'_> {
     fn number(&self) -> Result<u16, String> {
-        self.port.parse().map_err(|_| format!("{:?} is no port number", self.port))
+        self.port.parse().map_err(|_| format!("{:?} is not a port number", self.port))
     }
 
     fn transport(&self) -> services::Protocol {
@@ -112,7 +112,7 @@ impl Asked<'_> {
     }
 }
 
-/// Where a connection may lead.
+/// The possible destinations of a connection.
 enum Ends {
     At { first: Vec<Step>, ends: Vec<SocketAddr> },
     Nowhere(Step),
@@ -125,8 +125,8 @@ fn named(text: &str, namespace: &str) -> ObjectKey {
 
 fn missing(facts: &Facts, key: &ObjectKey) -> String {
     match facts.on_node.contains(key) {
-        true => format!("pod {key} has ended, or is on its node's own network, where no policies hold"),
-        false => format!("there is no pod {key}: give it as NAMESPACE/NAME"),
+        true => format!("pod {key} has terminated or uses the host network, where network policies do not apply"),
+        false => format!("there is no pod {key}: specify it as NAMESPACE/NAME"),
     }
 }
 
@@ -147,7 +147,7 @@ impl Facts {
     }
 }
 
-/// Of the addresses that a name has those that a pod can ask: of families that it has itself.
+/// Returns those of `addresses` that are in an IP family that the pod has.
 fn within_reach(pod: &Pod, whose: &str, addresses: &[IpAddr]) -> Result<Vec<IpAddr>, String> {
     let shares = |ip: &&IpAddr| pod.addresses.iter().any(|own| own.is_ipv4() == ip.is_ipv4());
     let found: Vec<IpAddr> = addresses.iter().filter(shares).copied().collect();
@@ -158,7 +158,8 @@ fn within_reach(pod: &Pod, whose: &str, addresses: &[IpAddr]) -> Result<Vec<IpAd
     }
 }
 
-/// A Service before a pod of the same name, as names are asked for; by each of its addresses.
+/// Resolves the target to the destinations of each of its addresses. As in DNS, a Service takes precedence over a pod
+/// of the same name.
 fn ends(
     facts: &Facts,
     (from, source_pod): (&ObjectKey, &Pod),
@@ -195,7 +196,7 @@ fn served(facts: &Facts, key: &ObjectKey, service: &Service, front: Frontend, so
         source.map(|node| Topology { node: node.name.clone(), zone: node.zone.clone(), ..Topology::default() });
     let at = format!("Service {key}");
     if facts.pod_at(front.address).is_some() {
-        let first = vec![Step::new(&at, true, "every node answers it itself")];
+        let first = vec![Step::new(&at, true, "every node serves it locally")];
         return Ends::At { first, ends: vec![SocketAddr::new(front.address, front.port)] };
     }
     let mut fronts = match service.is_gateway {
@@ -204,7 +205,7 @@ fn served(facts: &Facts, key: &ObjectKey, service: &Service, front: Frontend, so
     };
     match fronts.remove(&front) {
         Some(Verdict::Serve { endpoints, .. }) if service.is_gateway => {
-            let why = "it is a Gateway's: the proxy of the pod's own node answers";
+            let why = "it belongs to a Gateway: the proxy on the pod's own node serves it";
             Ends::At { first: vec![Step::new(&at, true, why)], ends: endpoints }
         }
         Some(Verdict::Serve { endpoints, .. }) => {
@@ -213,7 +214,7 @@ fn served(facts: &Facts, key: &ObjectKey, service: &Service, front: Frontend, so
         }
         Some(Verdict::Refuse) => Ends::Nowhere(Step::new(&at, false, "no endpoint is ready: refused")),
         Some(Verdict::Drop) => {
-            Ends::Nowhere(Step::new(&at, false, "no endpoint is on this node, as its policy asks: dropped"))
+            Ends::Nowhere(Step::new(&at, false, "its traffic policy is Local and no endpoint is on this node: dropped"))
         }
         None => {
             Ends::Nowhere(Step::new(&at, false, format!("it has no port {} over this protocol: refused", front.port)))
@@ -229,7 +230,7 @@ fn has_address(node: &Member, address: IpAddr) -> bool {
     node.addresses.iter().map(SocketAddr::ip).chain(overlay_addresses(node)).any(|own| own == address)
 }
 
-/// One way: out by the pod's policies, over the tunnel, in by the other's.
+/// Traces one path: the source's egress policies, the tunnel, and the destination's ingress policies.
 fn way(
     facts: &Facts,
     (from, pod): (&ObjectKey, &Pod),
@@ -249,7 +250,7 @@ fn way(
         let subject = (labels(subject.0), subject.1);
         judge_all(&facts.cluster, policies, subject, direction, End { address, pod: peer }, port)
     };
-    // The cluster's DNS is judged as a pod, though the node answers.
+    // Cluster DNS is evaluated as a pod, although the node serves it.
     if other.is_none() && facts.node_of(pod).is_some_and(|node| has_address(node, end.ip())) {
         let at = format!("egress of {from}");
         steps.push(match side((from, pod), Direction::Egress, (end.ip(), other)) {
@@ -259,7 +260,7 @@ fn way(
     } else if !itself {
         steps.push(judged(&format!("egress of {from}"), side((from, pod), Direction::Egress, (end.ip(), other))));
     }
-    // No policy keeps anybody out of what a node itself answers.
+    // No ingress policy applies to what the node serves itself.
     if let Some((key, server)) = other.filter(|(_, server)| !itself && facts.node_of(server).is_some()) {
         steps.extend(tunnel(facts, pod, server));
         let source = pod.addresses.iter().find(|one| one.is_ipv4() == end.is_ipv4()).copied();
@@ -269,7 +270,7 @@ fn way(
             side((key, server), Direction::Ingress, (source, Some((from, pod)))),
         ));
     }
-    // What drops it is the last thing that it meets.
+    // The path ends at the step that drops the packet.
     let dropped = steps.iter().position(|step| !step.passes);
     steps.truncate(dropped.map_or(steps.len(), |at| at + 1));
     Way { end: label, reached: dropped.is_none(), steps }
@@ -277,7 +278,7 @@ fn way(
 
 fn judged(at: &str, judgement: Judgement) -> Step {
     match judgement {
-        Judgement::Open => Step::new(at, true, "no policy is about it"),
+        Judgement::Open => Step::new(at, true, "no policy applies"),
         Judgement::Passes(by) => Step::new(at, true, format!("allowed by {}", by.join(", "))),
         Judgement::Denied(by) => Step::new(at, false, format!("dropped: denied by {by}")),
         Judgement::Dropped(by) => {
@@ -286,7 +287,7 @@ fn judged(at: &str, judgement: Judgement) -> Step {
     }
 }
 
-/// The way between two nodes, as far as this one knows.
+/// Returns the tunnel step between two nodes, as far as this node knows its state.
 fn tunnel(facts: &Facts, from: &Pod, to: &Pod) -> Option<Step> {
     let (here, there) = (facts.node_of(from)?, facts.node_of(to)?);
     if here.id == there.id {
@@ -298,8 +299,8 @@ fn tunnel(facts: &Facts, from: &Pod, to: &Pod) -> Option<Step> {
     let path = far.filter(|_| is_ours).and_then(|far| facts.paths.get(&far));
     Some(match path {
         Some(true) => Step::new(&at, true, "up"),
-        Some(false) => Step::new(&at, false, "down: no packet came for 2 s"),
-        None => Step::new(&at, true, format!("taken for up: only {} and {} know", here.name, there.name)),
+        Some(false) => Step::new(&at, false, "down: no packet received for 2 s"),
+        None => Step::new(&at, true, format!("assumed up: only {} and {} know its state", here.name, there.name)),
     })
 }
 

@@ -1,4 +1,4 @@
-//! What a node answers itself, by path. Main function: [`answer`].
+//! Request handlers of the kubelet API.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -20,12 +20,12 @@ use super::{NodePort, files, journal};
 use crate::kubelet::streams::Nodes;
 use supervisor::Error;
 
-/// Bytes that a command may print which is answered as a whole; upstream's runtimes take as many.
+/// Maximum buffered output of a command, in bytes. The same as in upstream's runtimes.
 const PRINTED_MAX: u64 = 16 << 20;
 
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Answers somebody who may ask.
+/// Routes an authorized request.
 pub(super) async fn answer(port: &NodePort, request: Request<Incoming>) -> Response<ReplyBody> {
     let path = request.uri().path().trim_matches('/').to_owned();
     let segments: Vec<String> = path.split('/').map(|one| decode(one, false)).collect();
@@ -66,7 +66,7 @@ pub(super) async fn answer(port: &NodePort, request: Request<Incoming>) -> Respo
     }
 }
 
-/// The machine's own logs.
+/// Serves the machine's system logs.
 async fn logs(port: &NodePort, folders: &[PathBuf], below: &str, query: &Query) -> Response<ReplyBody> {
     if port.kubelet.facts().config.system_log_query {
         match journal::answer(port, folders, below, query).await {
@@ -78,7 +78,7 @@ async fn logs(port: &NodePort, folders: &[PathBuf], below: &str, query: &Query) 
     files::answer(folders, below).await
 }
 
-/// Words.
+/// Builds a plain text response.
 pub(super) fn text(status: StatusCode, body: String) -> Response<ReplyBody> {
     said(status, "text/plain; charset=utf-8", body)
 }
@@ -134,7 +134,7 @@ fn pods(items: Vec<Value>) -> Value {
     json!({ "kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items })
 }
 
-/// Pods as the runtime has them, those included that the API has no longer.
+/// Lists the pods in the container runtime, including those already deleted from the API.
 async fn running(port: &NodePort) -> Result<Response<ReplyBody>, Error> {
     let containers = port.kubelet.runtime.containers().await?;
     let uids: BTreeSet<&str> = containers.iter().map(|one| one.pod.uid.as_str()).collect();
@@ -147,7 +147,7 @@ async fn running(port: &NodePort) -> Result<Response<ReplyBody>, Error> {
     Ok(json_of(&pods(uids.iter().map(of_pod).collect())))
 }
 
-/// What is set for this kubelet, as far as it is known by upstream's names.
+/// Returns the kubelet settings that have an upstream name.
 fn configuration(port: &NodePort) -> Value {
     let facts = port.kubelet.facts();
     let (config, known) = (&facts.config, port.kubelet.membership.borrow().clone().unwrap_or_default());
@@ -159,7 +159,7 @@ fn configuration(port: &NodePort) -> Value {
     } })
 }
 
-/// A pod of this node.
+/// Returns a pod of this node.
 fn pod(port: &NodePort, namespace: &str, name: &str) -> Result<Arc<Value>, ApiError> {
     let missing = || ApiError::not_found(&api::kinds::pod::POD, name);
     port.kubelet.pods.get(namespace, name).ok_or_else(missing)
@@ -176,7 +176,7 @@ async fn log(
     direct::log(&Nodes::new(port.context.clone()), &pod, container, query).await
 }
 
-/// `exec/NAMESPACE/POD[/UID]/CONTAINER`, `attach` alike, `portForward/NAMESPACE/POD[/UID]`.
+/// Handles `exec/NAMESPACE/POD[/UID]/CONTAINER`, the same for `attach`, and `portForward/NAMESPACE/POD[/UID]`.
 fn stream(port: &NodePort, segments: &[&str], request: Request<Incoming>) -> Result<Response<ReplyBody>, ApiError> {
     let is_forward = segments[0] == "portForward";
     let (namespace, name, uid, container) = match (segments, is_forward) {
@@ -184,7 +184,7 @@ fn stream(port: &NodePort, segments: &[&str], request: Request<Incoming>) -> Res
         ([_, namespace, name, uid], true) => (namespace, name, Some(uid), ""),
         ([_, namespace, name, container], false) => (namespace, name, None, *container),
         ([_, namespace, name, uid, container], false) => (namespace, name, Some(uid), *container),
-        _ => return Err(ApiError::bad_request("it names no container of a pod")),
+        _ => return Err(ApiError::bad_request("the path does not name a pod's container")),
     };
     let pod = pod(port, namespace, name)?;
     if uid.is_some_and(|uid| *uid != meta::uid(&pod)) {
@@ -201,12 +201,13 @@ fn stream(port: &NodePort, segments: &[&str], request: Request<Incoming>) -> Res
     direct::connect(kubelets, direct::place(&pod, container)?, wanted, request.into_parts().0, kept)
 }
 
-/// `run/NAMESPACE/POD[/UID]/CONTAINER?cmd=...`: what a command prints, its errors last. Its words are parted by blanks, as upstream has it.
+/// Handles `run/NAMESPACE/POD[/UID]/CONTAINER?cmd=...`, returning stdout followed by stderr. The command is split at
+/// spaces, as upstream does.
 async fn run(port: &NodePort, names: &[&str], query: &Query) -> Result<Response<ReplyBody>, ApiError> {
     let (namespace, name, uid, container) = match names {
         [namespace, name, container] => (namespace, name, None, container),
         [namespace, name, uid, container] => (namespace, name, Some(uid), container),
-        _ => return Err(ApiError::bad_request("it names no container of a pod")),
+        _ => return Err(ApiError::bad_request("the path does not name a pod's container")),
     };
     let pod = pod(port, namespace, name)?;
     if uid.is_some_and(|uid| *uid != meta::uid(&pod)) {
@@ -231,16 +232,16 @@ async fn run(port: &NodePort, names: &[&str], query: &Query) -> Result<Response<
     }
 }
 
-/// What comes up to [`PRINTED_MAX`]; the rest is read and forgotten, so that the command ends.
+/// Reads up to [`MAX_OUTPUT_BYTES`], and discards the rest so that the command can exit.
 async fn printed(from: Option<Box<dyn AsyncRead + Send + Unpin>>) -> Vec<u8> {
     let (Some(mut from), mut bytes) = (from, Vec::new()) else { return Vec::new() };
-    // One that breaks off has said so much.
+    // After a read error, return what was read so far.
     let _ = (&mut from).take(PRINTED_MAX).read_to_end(&mut bytes).await;
     let _ = tokio::io::copy(&mut from, &mut tokio::io::sink()).await;
     bytes
 }
 
-/// Streams have other names here than at the API server.
+/// Parses exec options. The kubelet API names the streams differently from the API server.
 fn command(query: &Query) -> Command {
     let tty = query.flag("tty");
     Command {

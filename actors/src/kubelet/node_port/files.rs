@@ -1,7 +1,9 @@
-//! `/logs/`: files of the machine's own logs, as Go's file server has them. Main function: [`answer`].
-//! Spec: `enableSystemLogHandler` of <https://kubernetes.io/docs/reference/config-api/kubelet-config.v1beta1/>. Leaves out parts of files.
+//! Serves the machine's log files under `/logs/`, like Go's file server but without range requests.
 //!
-//! A container that can write there could lead out by a link: only what is a log by its real path is given.
+//! A container that can write to the log directory could plant a symlink, so only files whose canonical path is inside
+//! a log directory are served.
+//!
+//! See `enableSystemLogHandler` in <https://kubernetes.io/docs/reference/config-api/kubelet-config.v1beta1/>.
 
 use std::fs::Metadata;
 use std::io;
@@ -17,13 +19,14 @@ use tokio_util::io::ReaderStream;
 
 use super::answers::{said, text};
 
-/// Bytes of a file read at once.
+/// Read buffer size.
 const READ_BYTES: usize = 64 << 10;
 
-/// Names of one folder that are told.
+/// Maximum entries in a directory listing.
 const NAMES_MAX: usize = 10_000;
 
-/// Answers with a file, or the names in a folder. `folders` are all that may be seen, the first is where paths begin.
+/// Serves a file or a directory listing. Only paths within the given directories are visible, and `path` is relative to
+/// the first.
 pub(super) async fn answer(folders: &[PathBuf], path: &str) -> Response<ReplyBody> {
     let found = match find(folders, path).await {
         Ok(found) => found,
@@ -34,7 +37,7 @@ pub(super) async fn answer(folders: &[PathBuf], path: &str) -> Response<ReplyBod
     };
     let given = match &found {
         (folder, known) if known.is_dir() && !path.is_empty() && !path.ends_with('/') => {
-            // Else the names in it would lead elsewhere.
+            // Without the trailing slash, the listing's relative links would be wrong.
             let name = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
             return moved(&format!("{name}/"));
         }
@@ -78,10 +81,10 @@ async fn names(folder: &Path) -> io::Result<Response<ReplyBody>> {
     Ok(said(StatusCode::OK, "text/html; charset=utf-8", format!("<!doctype html>\n<pre>\n{lines}</pre>\n")))
 }
 
-/// As long as it is now: one that grows meanwhile is told as it was.
+/// Serves a file up to its current length, ignoring later appends.
 async fn whole(file: &Path, known: &Metadata) -> io::Result<Response<ReplyBody>> {
     if !known.is_file() {
-        return Err(io::Error::other("it is no file"));
+        return Err(io::Error::other("not a regular file"));
     }
     let bytes = ReaderStream::with_capacity(File::open(file).await?.take(known.len()), READ_BYTES);
     let mut response = Response::new(ReplyBody::Relayed(bytes.map(|part: io::Result<Bytes>| part).boxed()));
@@ -100,7 +103,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn logs_are_given_and_nothing_else() {
+    async fn serves_only_files_inside_log_directories() {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
         for folder in ["log/sub", "pods"] {

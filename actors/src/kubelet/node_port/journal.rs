@@ -1,6 +1,7 @@
-//! `/logs/?query=...`: what services of the machine told its journal, or wrote to files of `/var/log`. Main function: [`answer`].
-//! What a question may be is decided by [`kubelet::node::log_query`]. Spec:
-//! <https://kubernetes.io/docs/concepts/cluster-administration/system-logs/#log-query>. Leaves out compressed answers.
+//! Serves `/logs/?query=...`: a system service's logs from the journal or from files in `/var/log`.
+//! [`kubelet::node::log_query`] validates the query. Compressed responses are not supported.
+//!
+//! See <https://kubernetes.io/docs/concepts/cluster-administration/system-logs/#log-query>.
 
 use std::io;
 use std::path::PathBuf;
@@ -24,19 +25,20 @@ use tokio_util::io::ReaderStream;
 use super::answers::text;
 use super::{NodePort, files};
 
-/// An answer is cut off after so long; upstream's number.
+/// A response is cut off after this time, as upstream does.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Bytes on their way to a slow reader.
+/// Bytes buffered for a slow reader.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Names of units that are looked through; a machine has hundreds.
+/// Maximum size of the list of unit names. A machine has hundreds of units.
 const UNITS_BYTES_MAX: u64 = 1 << 20;
 
-/// What is told of a failed program.
+/// Maximum stderr output returned from `journalctl`.
 const ERRORS_BYTES_MAX: u64 = 64 << 10;
 
-/// Answers a question, if there is one: else it is about the path. `folders` are all that may be seen.
+/// Serves a log query, or returns `None` if the request has no query and addresses a file by path. Only the given
+/// directories are visible.
 pub(super) async fn answer(
     port: &NodePort,
     folders: &[PathBuf],
@@ -73,7 +75,7 @@ fn services(
     let (mut to, from) = duplex(BUFFER_BYTES);
     tokio::spawn(async move {
         let _place = place;
-        // Who has left hears nothing, and one that is too slow has what he has.
+        // Ignore a client that disconnects. A slow client gets a truncated response.
         let _ = timeout(DEADLINE, tell(&mut to, &folders, &names, &options)).await;
     });
     let bytes = ReaderStream::with_capacity(from, BUFFER_BYTES);
@@ -83,7 +85,7 @@ fn services(
 }
 
 async fn tell(to: &mut DuplexStream, folders: &[PathBuf], names: &[String], options: &Options) -> io::Result<()> {
-    // Without a journal all are looked for among the files.
+    // Without a journal, look for all services among the files.
     let units = units().await.unwrap_or_default();
     let (known, others) = split(names, &units);
     if !known.is_empty()
@@ -138,7 +140,7 @@ async fn journal(to: &mut DuplexStream, arguments: &[String]) -> io::Result<()> 
     to.write_all(&told).await
 }
 
-/// `NAME`, `NAME.log` or `NAME/NAME.log`, whichever is there first.
+/// Copies the first of `NAME`, `NAME.log` and `NAME/NAME.log` that exists.
 async fn file(to: &mut DuplexStream, folders: &[PathBuf], name: &str) -> io::Result<()> {
     for path in [name.to_owned(), format!("{name}.log"), format!("{name}/{name}.log")] {
         if let Ok((found, known)) = files::find(folders, &path).await
@@ -156,7 +158,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn services_without_a_journal_have_files() {
+    async fn falls_back_to_files_without_journal() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(dir.path().join("of-a-test")).unwrap();
         std::fs::write(dir.path().join("of-a-test/of-a-test.log"), "a line\n").unwrap();

@@ -1,5 +1,6 @@
-//! Who may ask a node itself: the API knows whose token or certificate it is, and what he may. Main type: [`Judge`]. Spec:
-//! <https://kubernetes.io/docs/reference/access-authn-authz/kubelet-authn-authz/>.
+//! Authenticates and authorizes requests to the kubelet API by delegating to the API server.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/kubelet-authn-authz/>.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,16 +23,16 @@ use super::answers;
 use crate::context::Context;
 use crate::pki::certificate;
 
-/// How long somebody who was let in need not be judged again.
+/// How long a successful authorization is cached.
 const GOOD_FOR: Duration = Duration::from_secs(60);
 
-/// Rights remembered; past it all are asked for anew.
+/// Maximum cached authorizations. The cache is cleared when it is full.
 const KNOWN_MAX: usize = 1024;
 
-/// A credential's digest, and what was done to which part of the node.
+/// A credential's digest, a verb and a node subresource.
 type Right = ([u8; 32], &'static str, &'static str);
 
-/// See the file's head.
+/// The kubelet API's delegating authenticator and authorizer.
 pub(super) struct Judge {
     api: Api,
     context: Arc<Context>,
@@ -39,18 +40,18 @@ pub(super) struct Judge {
 }
 
 impl Judge {
-    /// For a node, which asks as itself.
+    /// Creates an authorizer that sends its reviews with the node's identity.
     pub(super) fn new(api: Api, context: Arc<Context>) -> Self {
         Self { api, context, known: Mutex::default() }
     }
 
-    /// Whether this may be asked, by who has this certificate or a token; else what is answered.
+    /// Authorizes a request by client certificate or bearer token. The error is the response to send.
     pub(super) async fn may<B>(
         &self,
         request: &Request<B>,
         certificate: Option<&[u8]>,
     ) -> Result<(), Response<ReplyBody>> {
-        // As upstream: a certificate that does not count leaves the token.
+        // As upstream does, fall back to the token if the certificate is invalid.
         let mut refused = answers::text(StatusCode::UNAUTHORIZED, "Unauthorized".to_owned());
         for credential in credentials(request, certificate) {
             match self.judged(request, credential).await {
@@ -93,7 +94,7 @@ impl Judge {
             Credential::Certificate(certificate) => {
                 let told = certificate::whose(&self.context, certificate).await;
                 return told
-                    .map_err(|error| ApiError::unavailable(format!("nobody says whose certificate it is: {error}")));
+                    .map_err(|error| ApiError::unavailable(format!("failed to verify the client certificate: {error}")));
             }
         };
         let mut told = self.api.create(&TOKEN_REVIEW, "", &json!({ "spec": { "token": token } })).await?;
@@ -111,11 +112,11 @@ impl Judge {
     }
 }
 
-/// What somebody proves himself by.
+/// A client's credential.
 #[derive(Clone, Copy)]
 enum Credential<'a> {
     Token(&'a str),
-    /// TLS has seen that he has its key.
+    /// TLS has verified that the client holds the key.
     Certificate(&'a [u8]),
 }
 
@@ -150,7 +151,7 @@ fn verb(method: &Method) -> &'static str {
     }
 }
 
-/// Parts of the node that a path is about: a right to any of them is enough.
+/// Returns the node subresources for a path. Permission for any of them is sufficient.
 fn parts(path: &str) -> &'static [&'static str] {
     match path.trim_start_matches('/').split('/').next().unwrap_or_default() {
         "stats" => &["stats"],
@@ -169,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_about_a_part_of_the_node() {
+    fn maps_paths_to_subresources() {
         let check = |path: &str, expect: &[&str]| assert_eq!(parts(path), expect, "{path}");
         check("/metrics", &["metrics"]);
         check("/metrics/cadvisor", &["metrics"]);
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn only_bearers_of_tokens_are_asked_about() {
+    fn accepts_only_bearer_tokens() {
         let check = |header: Option<&str>, expect: Option<&str>| {
             let request = header.iter().fold(Request::builder(), |one, text| one.header("authorization", *text));
             assert_eq!(bearer(&request.body(()).unwrap()), expect, "{header:?}");
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_does_not_count_for_a_cross_site_request() {
+    fn ignores_certificate_in_cross_site_request() {
         let check = |headers: &[(&str, &str)], certificate: Option<&str>, expect: &[&str]| {
             let request = Request::post("/run/n/p/c");
             let request =

@@ -1,4 +1,4 @@
-//! Asks another node for streams of its pods. Every end of a stream ends the exchange.
+//! Requests pod streams from another node. Closing either end of a stream ends the exchange.
 
 use std::time::Duration;
 
@@ -14,16 +14,16 @@ use tokio::time::timeout;
 use super::wire::{Answer, FRAME_BYTES_MAX, Part, Question};
 use net_cluster::calls::{ATTACH, EXEC, LOGS, PORT_FORWARD};
 
-/// How long a node may take to answer, starting a command included.
+/// Timeout for the node's response, including starting a command.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Bytes of a stream that wait here.
+/// Buffer size of each stream.
 const STREAM_BYTES: usize = 64 << 10;
 
-/// Sizes of a terminal that wait.
+/// Queued terminal resizes.
 const SIZES_MAX: usize = 4;
 
-/// Asks, and gives the channel that the stream comes by.
+/// Sends a request and returns the channel that carries the stream.
 async fn ask(dial: &impl Dial, node: NodeId, method: Method, question: Question) -> Result<Channel, StreamError> {
     let name = question.place.node.clone();
     let unreachable = |error: &dyn std::fmt::Display| StreamError::Unreachable(format!("node {name:?}: {error}"));
@@ -33,12 +33,12 @@ async fn ask(dial: &impl Dial, node: NodeId, method: Method, question: Question)
         let question = serde_json::to_vec(&question).map_err(|error| unreachable(&error))?;
         channel.send(&question).await.map_err(|error| unreachable(&error))?;
         let answer = channel.receive().await.map_err(|error| unreachable(&error))?;
-        let answer = answer.ok_or_else(|| unreachable(&"it serves no streams"))?;
+        let answer = answer.ok_or_else(|| unreachable(&"it does not serve streams"))?;
         let answer: Answer = serde_json::from_slice(&answer).map_err(|error| unreachable(&error))?;
         answer.map(|()| channel)
     };
     let answered = timeout(ANSWER_TIMEOUT, asking).await;
-    answered.map_err(|_| unreachable(&format_args!("no answer within {ANSWER_TIMEOUT:?}")))?
+    answered.map_err(|_| unreachable(&format_args!("no response within {ANSWER_TIMEOUT:?}")))?
 }
 
 /// See [`apiserver::streams::Kubelets::logs`].
@@ -50,7 +50,7 @@ pub(super) async fn logs(
 ) -> Result<BoxStream<'static, Bytes>, StreamError> {
     let question = Question { place: place.clone(), log: options.clone(), ..Question::default() };
     let channel = ask(dial, node, LOGS, question).await?;
-    // The channel stays whole: the node ends when our side of it does.
+    // Keep both directions open: the node stops when our side closes.
     Ok(stream::unfold(channel, |mut channel| async move {
         let part = channel.receive_within(FRAME_BYTES_MAX).await.ok().flatten()?;
         Some((part, channel))
@@ -113,7 +113,7 @@ async fn run(
         tokio::select! {
             exit = receive(receiver, output, errors) => drop(ended.send(exit)),
             () = sending => {}
-            // Whoever waited for the end has given up.
+            // The caller no longer waits for the exit status.
             () = ended.closed() => {}
         }
     });
@@ -130,7 +130,8 @@ fn lost() -> Exit {
     Exit::Failed("the connection to its node was lost".to_owned())
 }
 
-/// Sends input and sizes until the node takes no more. The end of the input is told; the channel stays.
+/// Sends stdin and resizes until the node stops accepting them. The end of stdin is sent as a frame, and the channel
+/// stays open.
 async fn send(mut to: net_cluster::channel::Sender, input: Option<DuplexStream>, mut sizes: mpsc::Receiver<Size>) {
     let (mut input, mut buffer) = (input, vec![0; FRAME_BYTES_MAX - 1]);
     loop {
@@ -144,13 +145,13 @@ async fn send(mut to: net_cluster::channel::Sender, input: Option<DuplexStream>,
             Some(size) = sizes.recv() => Part::Resize.frame(&serde_json::to_vec(&size).unwrap_or_default()),
         };
         if to.send(&frame).await.is_err() {
-            // What the node has said still counts.
+            // Keep receiving what the node has already sent.
             return std::future::pending().await;
         }
     }
 }
 
-/// Bytes read; 0 at the end, and after it for ever nothing.
+/// Reads stdin and returns the byte count, or 0 at its end. After that it never completes.
 async fn read(input: &mut Option<DuplexStream>, buffer: &mut [u8]) -> usize {
     match input {
         Some(input) => input.read(buffer).await.unwrap_or(0),
@@ -160,7 +161,7 @@ async fn read(input: &mut Option<DuplexStream>, buffer: &mut [u8]) -> usize {
 
 async fn receive(mut from: net_cluster::channel::Receiver, mut output: DuplexStream, mut errors: DuplexStream) -> Exit {
     while let Ok(Some(frame)) = from.receive().await {
-        // Whoever reads no more misses nothing.
+        // Ignore write errors from a reader that has gone away.
         match Part::of(&frame) {
             Some((Part::Stdout, bytes)) => drop(output.write_all(bytes).await),
             Some((Part::Stderr, bytes)) => drop(errors.write_all(bytes).await),

@@ -1,4 +1,4 @@
-//! Answers other nodes that want streams of this node's pods. Main item: [`serve`].
+//! Serves other nodes' requests for the streams of this node's pods.
 
 use std::time::Duration;
 
@@ -14,19 +14,19 @@ use crate::context::local::Local;
 use net_cluster::calls::{ATTACH, EXEC, LOGS, PORT_FORWARD};
 use supervisor::Error;
 
-/// How long a caller may take to ask.
+/// Timeout for receiving the request.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Frames that wait to be sent.
+/// Frames queued for sending.
 const QUEUE: usize = 4;
 
-/// Serves one exchange to its end.
+/// Serves one stream request to completion.
 ///
 /// # Errors
-/// When the channel breaks, or carries no question.
+/// Fails if the channel fails or carries no valid request.
 pub async fn serve(local: &Local, method: Method, mut channel: Channel) -> Result<(), Error> {
     let question = timeout(QUESTION_TIMEOUT, channel.receive_within(QUESTION_BYTES_MAX)).await??;
-    let question: Question = serde_json::from_slice(&question.ok_or("no question")?)?;
+    let question: Question = serde_json::from_slice(&question.ok_or("no request received")?)?;
     let Question { place, log, command, port } = &question;
     match method {
         LOGS => match local.logs(place, log).await {
@@ -79,12 +79,12 @@ async fn send_log(channel: Channel, mut log: futures::stream::BoxStream<'static,
     };
     tokio::select! {
         sent = sending => sent,
-        // The caller sends nothing: what comes is his end.
+        // The client sends nothing more, so any result means that it has disconnected.
         _ = receiver.receive() => Ok(()),
     }
 }
 
-/// Carries a command's streams until it ends or the caller goes.
+/// Relays a command's streams until it exits or the client disconnects.
 async fn carry(channel: Channel, process: Process) -> Result<(), Error> {
     let Process { mut stdin, stdout, stderr, resize, exit } = process;
     let (mut receiver, mut sender) = channel.split();
@@ -110,14 +110,14 @@ async fn carry(channel: Channel, process: Process) -> Result<(), Error> {
                 }
                 Some((Part::Stdin, bytes)) => {
                     let Some(input) = &mut stdin else { continue };
-                    // One that reads no more still has output.
+                    // A process that has closed its stdin may still produce output.
                     if input.write_all(bytes).await.is_err() || input.flush().await.is_err() {
                         stdin = None;
                     }
                 }
                 Some((Part::Resize, size)) => {
                     let size: Size = serde_json::from_slice(size)?;
-                    // Another follows one that is not taken.
+                    // If the queue is full, drop this resize. Another one will follow.
                     let _ = resize.try_send(size);
                 }
                 _ => {}

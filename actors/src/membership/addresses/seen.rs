@@ -1,7 +1,7 @@
-//! Remembers which of its addresses this node has seen on its own interfaces. Main functions: [`load`], [`add`].
+//! Remembers which of its addresses this node has seen on its own interfaces.
 //!
-//! A recorded address that is not on an interface is either an expired lease or the outside of a NAT, which was given with
-//! `--advertise` at an earlier start. Only the first may be replaced.
+//! A recorded address that is not on an interface is either an expired DHCP lease or the external address of a NAT,
+//! given with `--advertise` at an earlier start. Only the former may be replaced.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! Which pods go when a node is emptied. Main function: [`judge`], with the rules of `kubectl drain`.
+//! Decides which pods a drain evicts, by the rules of `kubectl drain`.
 
 use api::kinds::{
     pod::{MIRROR, is_terminal},
@@ -8,49 +8,49 @@ use api::meta;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// What may be lost.
+/// The losses that a drain may cause.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Options {
-    /// Pods that nobody makes anew elsewhere.
+    /// Evict pods that no controller will recreate.
     pub force: bool,
-    /// What pods have written into emptyDir volumes.
+    /// Evict pods with emptyDir volumes, losing their data.
     pub delete_emptydir_data: bool,
 }
 
-/// What becomes of a pod.
+/// What a drain does with a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It is evicted.
+    /// Evict it.
     Goes,
-    /// It belongs to this node and ends with it.
+    /// Skip it, because it is tied to this node.
     Stays(&'static str),
-    /// Something would be lost.
+    /// Fail, because something would be lost.
     Lost(Reason),
 }
 
-/// What would be lost, and how to say that it may be.
+/// What an eviction would lose, and the flag that allows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Reason {
     /// See [`Options::force`].
-    #[error("no controller would make these pods anew (--force ends them all the same)")]
+    #[error("no controller would recreate these pods (use --force to evict them anyway)")]
     Unreplicated,
     /// See [`Options::delete_emptydir_data`].
-    #[error("these pods keep data in emptyDir volumes (--delete-emptydir-data gives it up)")]
+    #[error("these pods have data in emptyDir volumes (use --delete-emptydir-data to discard it)")]
     LocalData,
 }
 
-/// Decides on one pod of the node.
+/// Classifies one pod of the node.
 pub(super) fn judge(pod: &Value, options: Options) -> Verdict {
     if meta::annotation(pod, MIRROR).is_some() {
-        return Verdict::Stays("it comes from a file of this machine");
+        return Verdict::Stays("it is a static pod");
     }
     if is_terminal(pod) || meta::is_being_deleted(pod) {
         return Verdict::Goes;
     }
     let controller = items(pod, "/metadata/ownerReferences").iter().find(|owner| owner["controller"] == true);
     match controller {
-        Some(owner) if owner["kind"] == "DaemonSet" => Verdict::Stays("its DaemonSet wants it on this node"),
+        Some(owner) if owner["kind"] == "DaemonSet" => Verdict::Stays("it is managed by a DaemonSet"),
         _ if !options.delete_emptydir_data && keeps_data(pod) => Verdict::Lost(Reason::LocalData),
         None if !options.force => Verdict::Lost(Reason::Unreplicated),
         _ => Verdict::Goes,
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_go_unless_something_would_be_lost_that_nobody_gave_up() {
+    fn evicts_unless_loss_is_not_allowed() {
         let (none, force) = (Options::default(), Options { force: true, ..Options::default() });
         let emptydir = Options { delete_emptydir_data: true, ..none };
         let bare = json!({ "metadata": { "ownerReferences": null } });
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ended_or_ends_already_loses_nothing() {
+    fn evicts_terminal_and_terminating_pods() {
         for change in [
             json!({ "status": { "phase": "Succeeded" } }),
             json!({ "status": { "phase": "Failed" } }),
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn what_belongs_to_the_node_stays_to_its_end() {
+    fn skips_daemon_set_and_static_pods() {
         let daemon = json!({ "metadata": { "ownerReferences": [{ "kind": "DaemonSet", "controller": true }] } });
         let mirror = json!({ "metadata": { "annotations": { MIRROR: "hash" } } });
         for change in [daemon, mirror] {

@@ -1,8 +1,8 @@
-//! Keeps events that leave the replicated state, and answers questions about them. Main functions: [`keep`], [`answer`].
+//! Archives Events when they are deleted from the replicated state, and serves queries about them.
 //!
-//! Every node that follows the state sees an event go, with the last count of a repeated one. Which [`COPIES`] of them write it down follows
-//! from its uid (rendezvous hashing), so that they agree without a word: a machine that dies takes no event along, and nothing is written by
-//! all ([ADR 058](../../../docs/adr/058-events-are-written-down-when-they-end.md)).
+//! Every node that receives the Raft log sees the deletion, with the Event's final count. Rendezvous hashing on the UID
+//! picks the [`COPIES`] nodes that archive it, without coordination. Losing one machine therefore loses no Event, and
+//! no Event is written by every node (ADR 058).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,26 +30,26 @@ use super::logs::{PART_BYTES, searched};
 use crate::context::Context;
 use supervisor::Error;
 
-/// Nodes that keep an event.
+/// Number of nodes that archive each Event.
 const COPIES: usize = 2;
 
-/// How often what is too old goes.
+/// Interval for deleting expired data.
 const TRIM_PERIOD: Duration = Duration::from_secs(3600);
 
-/// Before the state is followed anew: a disk may have room again.
+/// Delay before restarting after an error, such as a full disk.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// Writes events down for as long as it is polled.
+/// Archives Events until the future is dropped.
 pub(crate) async fn keep(context: Arc<Context>) {
     let root = context.config.data_dir.join("logs");
     let journal = match tokio::task::spawn_blocking(move || Journal::open(root)).await {
         Ok(Ok(journal)) => Arc::new(Mutex::new(journal)),
-        Ok(Err(error)) => return warn!(%error, "events are not kept"),
-        Err(error) => return warn!(%error, "events are not kept"),
+        Ok(Err(error)) => return warn!(%error, "failed to open the Event archive; Events will not be archived"),
+        Err(error) => return warn!(%error, "failed to open the Event archive; Events will not be archived"),
     };
     loop {
         if let Err(error) = follow(&context, &journal).await {
-            debug!(%error, "events that end are followed anew in {PAUSE:?}");
+            debug!(%error, "archiving Events failed; retrying in {PAUSE:?}");
         }
         sleep(PAUSE).await;
     }
@@ -79,7 +79,8 @@ async fn follow(context: &Arc<Context>, journal: &Arc<Mutex<Journal>>) -> Result
     }
 }
 
-/// What changes after that revision, or after the oldest that is still known: a node that was away has seen the rest go by.
+/// Watches Events after `after`, or from the oldest available revision if that was compacted. A node that was down
+/// misses the deletions in between.
 fn watch(context: &Context, after: Revision) -> Result<Watch, WatchError> {
     let scope = Scope { prefix: object::prefix(&CORE_EVENT, ""), index: None };
     match context.raft.watch(scope.clone(), after) {
@@ -88,7 +89,7 @@ fn watch(context: &Context, after: Revision) -> Result<Watch, WatchError> {
     }
 }
 
-/// An event that is gone and that this node keeps.
+/// Returns the deleted Event if this node is to archive it.
 fn gone(context: &Context, event: &Event) -> Option<Value> {
     let old = event.old.as_ref().filter(|_| event.new.is_none())?;
     let object = object::decode_at(old, event.revision);
@@ -97,14 +98,14 @@ fn gone(context: &Context, event: &Event) -> Option<Value> {
     keeps(context.id(), followers, meta::uid(&object)).then_some(object)
 }
 
-/// Whether a node is among the first of those that follow the state, in an order that differs from event to event.
+/// Returns whether this node ranks among the first [`COPIES`] log followers for an Event's UID.
 fn keeps(own: NodeId, followers: impl Iterator<Item = NodeId>, uid: &str) -> bool {
     let rank = |id: NodeId| digest(&SHA256, format!("{id} {uid}").as_bytes()).as_ref().to_vec();
     let own = rank(own);
     followers.filter(|id| rank(*id) > own).count() < COPIES
 }
 
-/// What an administrator set for all nodes: also for those that run no pods.
+/// Returns the cluster-wide retention settings, which also apply to nodes that run no pods.
 fn kept(context: &Context) -> Kept {
     let feed = context.feed.borrow();
     let text = feed.as_ref().and_then(|feed| feed.kubelet_config.as_deref());
@@ -115,10 +116,10 @@ fn oldest(context: &Context) -> Timestamp {
     clock::now().checked_sub(kept(context).age).unwrap_or(Timestamp::MIN)
 }
 
-/// Answers a question about what this node keeps.
+/// Queries this node's archive.
 pub(super) fn answer(context: &Arc<Context>, question: Question) -> BoxStream<'static, Part> {
     let (root, oldest) = (context.config.data_dir.join("logs"), oldest(context));
-    // What is too old lies on disk until somebody looks.
+    // Expired Events stay on disk until the next trim.
     let question = Question { since: question.since.max(Some(oldest)), ..question };
     searched(move |is_late| events::search(&root, &question, is_late), |answer| answer.parts(PART_BYTES))
 }
@@ -128,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_of_those_that_follow_keep_an_event() {
+    fn two_followers_archive_each_event() {
         let check = |count: u64, expect: usize| {
             let all = || (1..=count).map(NodeId);
             let mut each = vec![0; count as usize];

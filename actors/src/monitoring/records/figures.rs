@@ -1,4 +1,4 @@
-//! Writes down what this node and its pods use, and answers questions about it. Main functions: [`keep`], [`answer`].
+//! Samples and stores the resource usage of this node and its pods, and serves queries about it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,22 +24,22 @@ use crate::context::Context;
 use crate::context::Figures;
 use supervisor::Error;
 
-/// How often figures are taken.
+/// Sampling interval.
 const PERIOD: Duration = Duration::from_secs(30);
 
-/// Ticks after which what is too old goes: half an hour.
+/// Samples between deletions of expired data: half an hour.
 const TRIM_TICKS: u32 = 60;
 
-/// Values of one answer: as many as Prometheus reads for a query on a small machine.
+/// Maximum samples in one response. About what Prometheus loads for a query on a small machine.
 const VALUES_MAX: usize = 10_000_000;
 
-/// Series in one response to a query for labels.
+/// Maximum series in one response to a query for labels.
 const LABEL_SETS_MAX: usize = 200_000;
 
 /// Reads stored metrics. A job is one hour of one query, so long queries take turns with short ones.
 static READERS: Workers = Workers::new(2);
 
-/// What the kernel tells of waiting: file, kind of row, name of the figure.
+/// Pressure stall information: file, line prefix and metric name.
 const PRESSURES: &[(&str, &str, &str)] = &[
     ("cpu", "some", "node_pressure_cpu_waiting_seconds_total"),
     ("memory", "some", "node_pressure_memory_waiting_seconds_total"),
@@ -48,23 +48,23 @@ const PRESSURES: &[(&str, &str, &str)] = &[
     ("io", "full", "node_pressure_io_stalled_seconds_total"),
 ];
 
-/// Where figures are written down.
+/// The stores that samples are written to.
 #[derive(Clone)]
 struct Files {
     store: Figures,
     objects: Arc<Mutex<Teller>>,
 }
 
-/// Takes figures for as long as it is polled.
+/// Collects samples until the future is dropped.
 pub(crate) async fn keep(context: Arc<Context>, kubelet: Arc<KubeletContext>) {
     let folder = context.config.data_dir.join("history");
     let objects = Arc::new(Mutex::new(Teller::new(folder.clone())));
     let store: Figures = match tokio::task::spawn_blocking(move || Store::open(folder)).await {
         Ok(Ok(store)) => Arc::new(Mutex::new(store)),
-        Ok(Err(error)) => return warn!(%error, "what this node and its pods use is not kept"),
-        Err(error) => return warn!(%error, "what this node and its pods use is not kept"),
+        Ok(Err(error)) => return warn!(%error, "failed to open the metric history; no metrics will be stored"),
+        Err(error) => return warn!(%error, "failed to open the metric history; no metrics will be stored"),
     };
-    // The first that is told stays.
+    // If a store is already registered, keep using it.
     let files = Files { store: context.figures.get_or_init(|| store).clone(), objects };
     let accountant = Accountant::new(kubelet.clone());
     let mut ticks = interval(PERIOD);
@@ -76,9 +76,9 @@ pub(crate) async fn keep(context: Arc<Context>, kubelet: Arc<KubeletContext>) {
         count = count.wrapping_add(1);
         match take(&context, &kubelet, &accountant, &files, limits).await {
             Ok(()) => is_told = false,
-            // Told once, not twice a minute.
-            Err(error) if !std::mem::replace(&mut is_told, true) => warn!(%error, "figures not kept"),
-            Err(error) => debug!(%error, "figures not kept"),
+            // Warn once, not twice a minute.
+            Err(error) if !std::mem::replace(&mut is_told, true) => warn!(%error, "failed to store metrics"),
+            Err(error) => debug!(%error, "failed to store metrics"),
         }
     }
 }
@@ -95,7 +95,7 @@ async fn take(
     let files = files.clone();
     let write = move || {
         let at = accounts.at.as_millisecond();
-        // First: a moment that the store has is one up to which all was told.
+        // Write the object metrics first, so that they are complete for every timestamp in the store.
         files.objects.lock().tell(at, objects)?;
         let figures = accounts::figures(&accounts, &pressures());
         let mut store = files.store.lock();
@@ -113,7 +113,7 @@ fn limits(kept: Kept) -> Limits {
     Limits { since: clock::now().as_millisecond().saturating_sub(age), bytes: kept.bytes }
 }
 
-/// Seconds that something waited, of kernels that tell.
+/// Returns the total stall times in seconds, if the kernel supports PSI.
 fn pressures() -> Vec<(&'static str, f64)> {
     let read = |(file, row, name): &(&str, &str, &'static str)| {
         let text = std::fs::read_to_string(format!("/proc/pressure/{file}")).ok()?;
@@ -122,13 +122,13 @@ fn pressures() -> Vec<(&'static str, f64)> {
     PRESSURES.iter().filter_map(read).collect()
 }
 
-/// `some avg10=0.00 avg60=0.00 avg300=0.00 total=<microseconds>`.
+/// Parses `some avg10=0.00 avg60=0.00 avg300=0.00 total=<microseconds>`.
 fn waited(text: &str, row: &str) -> Option<f64> {
     let row = text.lines().find(|line| line.starts_with(row))?;
     Some(row.split_once("total=")?.1.trim().parse::<f64>().ok()? / 1e6)
 }
 
-/// Answers a question, an hour a part; nothing where no figures are kept.
+/// Runs a query, yielding one chunk per hour. Yields nothing if this node stores no metrics.
 pub(super) fn answer(context: &Arc<Context>, question: Question) -> BoxStream<'static, Part> {
     let Some(store) = context.figures.get().cloned() else { return stream::empty().boxed() };
     let opening = async move {
@@ -145,7 +145,7 @@ pub(super) fn answer(context: &Arc<Context>, question: Question) -> BoxStream<'s
     opening.try_flatten_stream().boxed()
 }
 
-/// The selected samples, one part for each hour that has any.
+/// Returns the selected samples, one chunk for each hour that has any.
 fn samples(hours: Vec<Hour>, choice: Arc<Choice>) -> BoxStream<'static, Part> {
     let read = move |hour: Hour| {
         let choice = choice.clone();
@@ -168,7 +168,7 @@ fn samples(hours: Vec<Hour>, choice: Arc<Choice>) -> BoxStream<'static, Part> {
     parts.boxed()
 }
 
-/// The label sets of the selected series, each once.
+/// Returns the distinct label sets of the selected series.
 async fn labels(hours: Vec<Hour>, choice: Arc<Choice>) -> Part {
     let mut all: BTreeSet<Labels> = BTreeSet::new();
     for hour in hours {
@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_tells_how_long_was_waited() {
+    fn parses_pressure_stall_total() {
         let text = "some avg10=0.00 avg60=0.12 avg300=0.00 total=2500000\nfull avg10=0.00 avg60=0.00 avg300=0.00 total=1000000\n";
         assert_eq!([waited(text, "some"), waited(text, "full"), waited("", "some")], [Some(2.5), Some(1.0), None]);
     }

@@ -1,4 +1,4 @@
-//! Answers questions about this node's logs: a search, or lines as they are written. Main function: [`answer`].
+//! Serves queries about this node's container logs: searches, counts and live tails.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ use super::Part;
 use super::workers::Workers;
 use crate::context::Context;
 
-/// Searches at once; others wait. Each may take a core.
+/// Concurrent searches; others wait. Each can use a full core.
 static SEARCHES: Workers = Workers::new(2);
 
 /// Compiles the queries that follow logs, and finds their containers.
@@ -32,25 +32,25 @@ static DISCOVERY: Workers = Workers::new(2);
 /// Runs the regex filters of those queries.
 static FILTERS: Workers = Workers::new(2);
 
-/// How long a search may read: what it found by then is its answer, and it says so.
+/// Time limit of a search. After it, the partial result is returned and marked as such.
 const SEARCH_TIME: Duration = Duration::from_secs(8);
 
-/// Bytes of text in a part of an answer.
+/// Bytes of text per response chunk.
 pub(super) const PART_BYTES: usize = 1 << 20;
 
-/// Numbers in one.
+/// Counts per response chunk.
 const PART_NUMBERS: usize = 50_000;
 
-/// Containers of this node that one question follows.
+/// Maximum containers on this node that one query follows.
 const FOLLOWED_MAX: usize = 500;
 
-/// Parts of what is followed that wait to be sent: who is slow slows readers, not containers.
+/// Chunks queued for a tailing client. A slow client slows down the log readers, never the containers.
 const WAITING_MAX: usize = 16;
 
-/// A follower looks for new containers by itself so often; news usually wakes it.
+/// Interval for rescanning for new containers. Usually a file system notification comes first.
 const RESYNC: Duration = Duration::from_secs(10);
 
-/// Answers a question; nothing where this node runs no pods.
+/// Runs a log query. Yields nothing if this node runs no pods.
 pub(super) fn answer(context: &Arc<Context>, question: Question) -> BoxStream<'static, Part> {
     let (root, node) = (context.config.data_dir.join("logs"), context.name.clone());
     if question.follow {
@@ -99,7 +99,7 @@ fn part(answer: &impl Serialize) -> Part {
     serde_json::to_vec(answer).map(Bytes::from).map_err(|error| RecordsError::Failed(error.to_string()))
 }
 
-/// What follows the logs that a question means.
+/// Tails the logs that match a query.
 #[derive(Clone)]
 struct Follower {
     root: PathBuf,
@@ -111,12 +111,12 @@ struct Follower {
     filtering: Arc<Mutex<()>>,
 }
 
-/// The first part is empty: it tells that nothing is missed from now on.
+/// Starts tailing. The first chunk is empty and signals that no line will be missed from then on.
 fn followed(follower: Follower) -> BoxStream<'static, Part> {
     let (parts, waiting) = mpsc::channel(WAITING_MAX);
     let mut running = JoinSet::new();
     running.spawn(async move { follower.run(parts).await });
-    // Whoever drops the stream ends the follower with it.
+    // Dropping the stream stops the follower.
     stream::unfold((waiting, running), |(mut waiting, running)| async move {
         let part = waiting.recv().await?;
         Some((part, (waiting, running)))
@@ -138,7 +138,8 @@ impl Follower {
                     readers.spawn(read(self.clone(), source, log, parts.clone()));
                 }
             }
-            // One that is written to all the time tells of nothing else: it is watched once its container has ended.
+            // Do not watch the directory of a log that is being read, which would notify on every write. It is watched
+            // again once the container has exited.
             folders.retain(|folder| !reading.iter().any(|log| log.parent() == Some(folder.as_path())));
             watched.retain(|folder, _| folders.contains(folder));
             folders.retain(|folder| !watched.contains_key(folder));
@@ -148,7 +149,7 @@ impl Follower {
                 Some((folder, changes))
             }));
             if watched.len() > before {
-                // What came into them before they were watched.
+                // Rescan for files created before the new directories were watched.
                 continue;
             }
             if !std::mem::replace(&mut greeted, true) && parts.send(part(&Answer::default())).await.is_err() {
@@ -180,14 +181,14 @@ async fn any_change(watched: &mut BTreeMap<PathBuf, watch::Receiver<()>>) {
     }
 }
 
-/// Follows one log to the end of its container, and gives it back.
+/// Follows one log until its container exits, and returns the log's path.
 async fn read(follower: Follower, source: Source, log: PathBuf, parts: mpsc::Sender<Part>) -> PathBuf {
     let Follower { sieve, since, watcher, filtering, .. } = follower;
     let options = ReadOptions { follow: true, entries: true, since, ..ReadOptions::default() };
     let mut reader = match LogReader::open(&log, options, &watcher).await {
         Ok(reader) => reader,
         Err(error) => {
-            debug!(log = %log.display(), %error, "log not followed");
+            debug!(log = %log.display(), %error, "failed to follow a log");
             return log;
         }
     };

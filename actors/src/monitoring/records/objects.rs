@@ -1,8 +1,9 @@
-//! Figures of objects, for the history. Each node tells of its own pods; who leads tells of everything else, pods without a living node
-//! included. Main types: [`Objects`], what there is at a moment, and [`Teller`], which writes down what changed since the last.
+//! Records kube-state-metrics series in the monitoring history. Each node records its own pods. The leader records
+//! everything else, including pods without a reachable node.
 //!
-//! Nothing is held but the last view, which shares with the next all that did not change: a round costs what changed. Once an hour, and when
-//! another node leads, everything is told anew, [`AT_ONCE`] objects at a time.
+//! Only the previous view is retained, and it shares unchanged data with the next one, so a round's cost is
+//! proportional to the changes. Everything is rewritten once an hour and after a leader change, [`BATCH_SIZE`] objects
+//! at a time.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -21,37 +22,38 @@ use store::{Key, Record, View};
 use crate::context::Context;
 use supervisor::Error;
 
-/// What Prometheus would add that asks kube-state-metrics; the same whoever tells, so that a figure goes on when another leads.
+/// The labels that Prometheus adds when it scrapes kube-state-metrics. They are the same on every node, so a series
+/// continues after a leader change.
 const PLACE: [(&str, &str); 2] = [("instance", "cluster"), ("job", "kube-state-metrics")];
 
-/// Objects whose figures are made before they are written: some hundred kilobytes.
+/// Objects converted per write, which is a few hundred kilobytes.
 const AT_ONCE: usize = 500;
 
-/// Kinds that who leads tells of, by the beginning of their keys. How many there are of some says little, and their names are nobody's business;
-/// pods are told by their nodes.
+/// The kinds that the leader records, by key prefix. ConfigMaps and Secrets are excluded because their metrics say
+/// little and their names are sensitive. Pods are recorded by their nodes.
 static REST: LazyLock<Vec<(Key, &state_metrics::Objects)>> = LazyLock::new(|| {
     let others = [&POD, &CONFIG_MAP, &SECRET];
     let told = KINDS.iter().filter(|objects| !others.iter().any(|kind| std::ptr::eq(objects.kind, *kind)));
     told.map(|objects| (object::prefix(objects.kind, ""), objects)).collect()
 });
 
-/// What is told of pods.
+/// The metric definitions for pods.
 static PODS: LazyLock<Option<&state_metrics::Objects>> =
     LazyLock::new(|| KINDS.iter().find(|objects| std::ptr::eq(objects.kind, &POD)));
 
-/// What there is to tell of at one moment.
+/// The objects that this node is responsible for at one moment.
 #[derive(Debug, Default)]
 pub(super) struct Objects {
-    /// This node's, by uid.
+    /// This node's pods, by UID.
     pods: BTreeMap<String, Arc<Value>>,
-    /// Where this node leads: pods whose node tells nothing, or that have none.
+    /// On the leader: pods that are unscheduled or whose node is unreachable.
     lost: BTreeMap<Key, Arc<Record>>,
-    /// All objects, where this node leads.
+    /// On the leader: all objects.
     rest: Option<View>,
 }
 
 impl Objects {
-    /// What there is now.
+    /// Takes a snapshot of the current objects.
     pub(super) async fn now(context: &Context, kubelet: &KubeletContext) -> Result<Self, Error> {
         let pods = kubelet.pods.list().into_iter().map(|pod| (meta::uid(&pod).to_owned(), pod)).collect();
         if context.leading().is_none() {
@@ -65,15 +67,15 @@ impl Objects {
         Ok(Self { pods, ..Self::led(view, silent) })
     }
 
-    /// What a leader tells of; these nodes tell nothing themselves.
+    /// Returns the leader's share, given the names of the unreachable nodes.
     fn led<'a>(view: View, silent: impl Iterator<Item = &'a str>) -> Self {
-        // The empty name is that of pods without a node.
+        // Unscheduled pods are indexed under the empty name.
         let nodes = silent.chain([""]);
         let lost = nodes.flat_map(|node| view.by_index(NODE_INDEX, node)).map(|pod| (pod.key.clone(), pod.clone()));
         Self { lost: lost.collect(), pods: BTreeMap::new(), rest: Some(view) }
     }
 
-    /// What is to be told where `before` was told last; of everything, if nothing was.
+    /// Returns the metrics of the objects that changed since `before`, or of all objects if it is `None`.
     fn since<'a>(&'a self, before: Option<&'a Self>) -> impl Iterator<Item = Told> + 'a {
         let pods = changed(before.map(|before| &before.pods), &self.pods)
             .map(|(uid, pod)| told(uid, *PODS, pod.map(|pod| Value::clone(pod)).as_ref()));
@@ -98,7 +100,7 @@ impl Objects {
     }
 }
 
-/// Keys that have another value than before, or none any more.
+/// Returns the keys that were added, changed or removed.
 fn changed<'a, K: Ord, V: PartialEq>(
     before: Option<&'a BTreeMap<K, V>>,
     now: &'a BTreeMap<K, V>,
@@ -108,7 +110,7 @@ fn changed<'a, K: Ord, V: PartialEq>(
     gone.chain(now.iter().filter(is_new).map(|(key, value)| (key, Some(value))))
 }
 
-/// The figures of an object; none where it is gone.
+/// Returns an object's metrics, which are empty if it was deleted.
 fn told(subject: &str, objects: Option<&state_metrics::Objects>, object: Option<&Value>) -> Told {
     let mut figures = Vec::new();
     if let Some((objects, object)) = objects.zip(object) {
@@ -124,27 +126,27 @@ fn told(subject: &str, objects: Option<&state_metrics::Objects>, object: Option<
     Told { subject: subject.to_owned(), figures }
 }
 
-/// Writes down what objects say.
+/// Writes object metrics to the journal.
 #[derive(Debug)]
 pub(super) struct Teller {
     journal: Journal,
-    /// What was told last.
+    /// The last recorded snapshot.
     last: Option<Objects>,
 }
 
 impl Teller {
-    /// Writes beside the other figures in this folder.
+    /// Creates a recorder that writes next to the other metrics in the given directory.
     pub(super) fn new(folder: PathBuf) -> Self {
         Self { journal: Journal::new(folder), last: None }
     }
 
-    /// Tells what is so from this moment on; returns of how many objects something had to be told.
+    /// Records the state from time `at` on, and returns the number of objects written.
     ///
     /// # Errors
-    /// What the disk says; the next moment tells everything.
+    /// Fails on an I/O error. The next call then rewrites everything.
     pub(super) fn tell(&mut self, at: i64, now: Objects) -> std::io::Result<usize> {
         let leads = now.rest.is_some();
-        // What another leader tells by now must not go on here.
+        // After a leader change, start over so that series now recorded by another node end here.
         let before = self.last.take().filter(|last| last.rest.is_some() == leads && !self.journal.begins(at));
         let mut changes = now.since(before.as_ref()).peekable();
         let (mut anew, mut count) = (before.is_none(), 0);
@@ -178,26 +180,26 @@ mod tests {
     }
 
     #[test]
-    fn a_round_reads_what_changed() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn round_reads_only_changed_objects() {
+        let folder = tempfile::tempdir().expect("a directory");
         let (mut state, mut teller) = (State::default(), Teller::new(folder.path().to_owned()));
         let service = |at: usize, kind: &str| put(&SERVICE, &format!("s{at}"), json!({ "type": kind }));
         write(&mut state, (0..20_000).map(|at| service(at, "ClusterIP")).collect());
         let mut round = |state: &State, at, silent: &[&str]| {
             teller.tell(at, Objects::led(state.view(), silent.iter().copied())).expect("tells")
         };
-        assert_eq!(round(&state, 0, &[]), 20_000, "past any limit");
-        assert_eq!(round(&state, 30_000, &[]), 0, "at rest");
+        assert_eq!(round(&state, 0, &[]), 20_000, "no limit applies");
+        assert_eq!(round(&state, 30_000, &[]), 0, "idle");
         write(&mut state, vec![service(7, "NodePort"), Op::Delete(object::key(&SERVICE, "d", "s9"))]);
         write(
             &mut state,
             vec![put(&SECRET, "x", json!({})), put(&POD, "a", json!({ "nodeName": "n" })), put(&POD, "b", json!({}))],
         );
         assert_eq!(round(&state, 60_000, &[]), 3, "two Services and the pod without a node");
-        assert_eq!(round(&state, 90_000, &["n"]), 1, "its node fell silent");
-        assert_eq!(round(&state, 120_000, &[]), 1, "and tells again");
-        assert_eq!(round(&state, 3_600_000, &[]), 20_000, "an hour begins with everything");
+        assert_eq!(round(&state, 90_000, &["n"]), 1, "its node became unreachable");
+        assert_eq!(round(&state, 120_000, &[]), 1, "its node is reachable again");
+        assert_eq!(round(&state, 3_600_000, &[]), 20_000, "each hour starts with all objects");
         let follows = teller.tell(3_630_000, Objects::default()).expect("tells");
-        assert_eq!((follows, teller.last.is_some_and(|last| last.rest.is_none())), (0, true), "another leads");
+        assert_eq!((follows, teller.last.is_some_and(|last| last.rest.is_none())), (0, true), "another node is the leader");
     }
 }

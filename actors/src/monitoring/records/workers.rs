@@ -1,4 +1,4 @@
-//! Runs the CPU-bound work of monitoring queries on this node, a bounded amount at a time. Main type: [`Workers`].
+//! Runs the CPU-bound work of monitoring queries on this node, with bounded concurrency.
 
 use apiserver::monitoring::RecordsError;
 use tokio::sync::Semaphore;
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_abandoned_job_is_cancelled_and_keeps_its_permit_until_it_stops() {
+    async fn abandoned_job_is_cancelled_but_holds_permit_until_done() {
         static WORKERS: Workers = Workers::new(1);
         let (started, has_started) = oneshot::channel();
         let (noticed, has_noticed) = oneshot::channel();

@@ -1,4 +1,4 @@
-//! Kubeconfigs: a client certificate with all that `kubectl` needs beside it.
+//! Generates kubeconfigs with a client certificate.
 
 use std::time::{Duration, SystemTime};
 
@@ -6,45 +6,45 @@ use net_cluster::ca::Profile;
 
 use super::{CERTIFICATE_VALIDITY, Secrets, SecretsError, pem};
 
-/// The user of a plain `mesh kubeconfig`, as kubeadm names it.
+/// The default user of `mesh kubeconfig`, named as in kubeadm.
 const ADMIN_USER: &str = "kubernetes-admin";
 
-/// The group that RBAC lets do everything.
+/// The group that RBAC allows everything.
 const ADMIN_GROUP: &str = "system:masters";
 
-/// Whom a kubeconfig makes its holder.
+/// The identity that a kubeconfig grants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
     /// User name.
     pub user: String,
     /// Groups.
     pub groups: Vec<String>,
-    /// How long its certificate lives.
+    /// Validity of the client certificate.
     pub validity: Duration,
 }
 
 impl Holder {
-    /// The cluster's administrator, for a year.
+    /// Returns the cluster administrator, valid for one year.
     pub fn administrator() -> Self {
         Self { user: ADMIN_USER.into(), groups: vec![ADMIN_GROUP.into()], validity: CERTIFICATE_VALIDITY }
     }
 
-    /// What the kubeconfig calls it.
+    /// Returns the name of the kubeconfig's user entry.
     fn label(&self) -> String {
         match self.user == ADMIN_USER {
             true => "admin@mesh".into(),
-            // Quoted: any printable ASCII may be in a user's name, and some of it means something in YAML.
+            // Quote it, because a user name may contain any printable ASCII, including YAML syntax.
             false => serde_json::Value::from(format!("{}@mesh", self.user)).to_string(),
         }
     }
 }
 
 impl Secrets {
-    /// A kubeconfig for this holder, naming this server (`https://host:port`). Each of `others`, a node and its server, is a context of
-    /// its own, for when that one is down. It outlives a replacement of the authorities that is under way.
+    /// Generates a kubeconfig for `holder` and `server` (`https://host:port`). Each node name and server in `others`
+    /// becomes a fallback context. The kubeconfig stays valid after a CA rotation that is in progress.
     ///
     /// # Errors
-    /// [`SecretsError::Authority`].
+    /// Fails if the certificate cannot be issued.
     pub fn kubeconfig(
         &self,
         server: &str,
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kubeconfig_holds_what_kubectl_needs() {
+    fn kubeconfig_has_required_fields() {
         let text = kubeconfig(&Holder::administrator());
         for part in [
             "server: https://127.0.0.1:6443",
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kubeconfig_names_its_holder() {
+    fn kubeconfig_names_its_user() {
         let holder = Holder { user: "ann:#'".into(), groups: vec!["dev".into()], ..Holder::administrator() };
         assert!(kubeconfig(&holder).contains("- name: \"ann:#'@mesh\"\n"));
     }

@@ -1,4 +1,4 @@
-//! Services that routes name, and their endpoints; the others are passed over unread. Main type: [`Backends`].
+//! Tracks the Services that routes refer to, and their endpoints. Other Services are skipped without parsing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -16,10 +16,10 @@ use tracing::warn;
 
 use crate::proxy::knowledge::Knowledge;
 
-/// See the file's head.
+/// The Services and EndpointSlices behind the routes.
 #[derive(Default)]
 pub(super) struct Backends {
-    /// Those that routes name, with their ports where they are there.
+    /// The referenced Services. The port list is empty if the Service does not exist.
     services: BTreeMap<Name, Vec<ServicePort>>,
     slices: BTreeMap<ObjectRef, Slice>,
 }
@@ -31,7 +31,7 @@ struct ServicePort {
 }
 
 impl Backends {
-    /// Knows these Services and no others. Tells whether that is news.
+    /// Sets the Services to track. Returns whether the set changed.
     pub(super) fn want(&mut self, wanted: BTreeSet<Name>, knowledge: &Knowledge) -> bool {
         let before: BTreeSet<Name> = self.services.keys().cloned().collect();
         if before == wanted {
@@ -51,7 +51,7 @@ impl Backends {
         true
     }
 
-    /// Takes note of a Service or slice as it is now. Tells whether it concerns a route.
+    /// Applies a change to a Service or EndpointSlice. Returns whether it affects a route.
     pub(super) fn take(&mut self, object: &ObjectRef, json: Option<&[u8]>) -> bool {
         if self.services.is_empty() {
             return false;
@@ -64,7 +64,7 @@ impl Backends {
         let known = self.slices.remove(object).is_some();
         let slice = json.map(Slice::read_any).transpose().map(Option::flatten);
         let slice = slice.unwrap_or_else(|error| {
-            warn!(%error, name = object.name, "endpoints are not asked");
+            warn!(%error, name = object.name, "failed to parse an EndpointSlice; ignoring its endpoints");
             None
         });
         let wanted = |slice: &Slice| self.services.contains_key(&Name::new(&object.namespace, &slice.service));
@@ -74,7 +74,7 @@ impl Backends {
         concerned
     }
 
-    /// Where each port leads from here, by number and by name.
+    /// Returns the endpoints of each Service port, by port number and by port name.
     pub(super) fn places(&self, around: &Topology) -> BTreeMap<(Name, Port), Vec<Place>> {
         let mut slices: BTreeMap<Name, Vec<&Slice>> = BTreeMap::new();
         for (object, slice) in &self.slices {
@@ -97,7 +97,7 @@ impl Backends {
 
 fn ports_of(json: &[u8]) -> Vec<ServicePort> {
     let service: Value = serde_json::from_slice(json).unwrap_or_default();
-    // Where such a name leads is its author's to choose: to the node itself, among others.
+    // The author of an ExternalName Service could point it anywhere, including at the node itself.
     if text(&service, "/spec/type") == "ExternalName" {
         return Vec::new();
     }
@@ -114,7 +114,8 @@ fn ports_of(json: &[u8]) -> Vec<ServicePort> {
     tcp.map(port).collect()
 }
 
-/// As a Service's address leads to them; of two families that of which there are more nodes' pods: each pod once.
+/// Selects endpoints as for a cluster IP. It uses only the IP family with more endpoints, so that each pod appears
+/// once.
 fn endpoints(slices: &[&Slice], port: &str, around: &Topology) -> Vec<SocketAddr> {
     let mut families: [Vec<Candidate<'_>>; 2] = Default::default();
     for slice in slices {

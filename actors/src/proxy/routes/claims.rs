@@ -1,4 +1,4 @@
-//! The stored form of host claims, and the leader's work to keep it current. Main type: [`ClaimWriter`].
+//! The stored form of host claims, and the leader's work to keep it current.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -50,7 +50,8 @@ impl ClaimWriter {
         if let Some(term) = context.leading().filter(|_| !ops.is_empty()) {
             guards.push(Guard::Term(term));
             let written = timeout(WRITE_TIMEOUT, context.write(guards, ops)).await;
-            // A failed guard means that an earlier write has not been read back yet, or that another node leads.
+            // A failed precondition means that an earlier write has not been read back yet, or that another node is the
+            // leader.
             match written.unwrap_or_else(|late| Err(late.into())) {
                 Err(error) if !error.is::<crate::context::NotWritten>() => warn!(%error, "failed to store host claims"),
                 _ => {}
@@ -87,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn ownership_is_enforced_only_after_every_existing_claim_is_stored() {
+    fn enforces_ownership_only_after_existing_claims_are_stored() {
         let (mut registry, mut writer) = (Registry::default(), ClaimWriter::default());
         let claims = (0..=BATCH).map(|number| (claim(number), Grant::default())).collect();
         let object = routing::gateway::Key { plural: "ingresses", name: Name::new("a", "web") };
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unused_claim_is_released_after_a_delay() {
+    fn releases_unused_claim_after_delay() {
         let (mut registry, mut writer, start) = (Registry::default(), ClaimWriter::default(), Instant::now());
         registry.set_policy(Sharing::default(), true);
         registry.set_stored(claim(1), Some(Grant::default()));

@@ -1,4 +1,4 @@
-//! On a node that serves no API: hears routes and certificates from a voter.
+//! Receives routes and certificates from a voter, on a node that does not serve the API.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use super::wire::Told;
 use crate::context::Context;
 use crate::context::Published;
 
-/// How long a voter may take until it has told all there is.
+/// Timeout for each step of the initial sync.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// Hears one voter after the other until each has broken off. What was heard last counts on.
+/// Follows each voter in turn until its stream fails. The last received routes stay in effect.
 pub(super) async fn run(context: &Context) -> Result<(), Error> {
     let voters: Vec<NodeId> = {
         let members = context.peers.load();
@@ -25,7 +25,7 @@ pub(super) async fn run(context: &Context) -> Result<(), Error> {
     };
     for voter in voters {
         if let Err(error) = hear(context, voter).await {
-            debug!(%voter, %error, "routes are no longer heard");
+            debug!(%voter, %error, "the route stream ended");
         }
     }
     Ok(())
@@ -41,7 +41,7 @@ async fn hear(context: &Context, voter: NodeId) -> Result<(), Error> {
             true => channel.receive().await?,
             false => timeout(PATIENCE, channel.receive()).await??,
         };
-        let told: Told = serde_json::from_slice(&frame.ok_or("the voter broke off")?)?;
+        let told: Told = serde_json::from_slice(&frame.ok_or("the voter closed the stream")?)?;
         whole = told.apply(&mut published);
         if whole {
             context.routes.send_replace(Some(Arc::new(published.clone())));

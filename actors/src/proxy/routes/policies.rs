@@ -1,4 +1,4 @@
-//! Policies of administrators among what nodes are told. There are few, so one that changes has all read again. Main type: [`Policies`].
+//! Publishes the cluster-wide network policies. There are few, so any change rereads all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,22 +13,22 @@ use network_policy::cluster;
 use serde_json::Value;
 use store::{Event, Record, View};
 
-/// What is known of them.
+/// The currently published policies.
 #[derive(Debug, Default)]
 pub(super) struct Policies {
     told: BTreeSet<ObjectRef>,
-    /// Whether some mean nodes by their labels.
+    /// Whether any policy selects nodes by label.
     name_nodes: bool,
 }
 
 impl Policies {
-    /// Whether a change may change what nodes are told of them.
+    /// Returns whether an event may change the published policies.
     pub(super) fn is_concerned(&self, parts: &Parts<'_>, event: &Event) -> bool {
         let is_node = self.name_nodes && parts.group.is_empty() && parts.plural == NODE.plural;
         parts.group == cluster::GROUP || (is_node && looked_at(&event.old) != looked_at(&event.new))
     }
 
-    /// All, and which there were.
+    /// Reads all policies, and also returns the previously published set.
     pub(super) fn read(&mut self, view: &View) -> (BTreeMap<ObjectRef, Vec<u8>>, BTreeSet<ObjectRef>) {
         let prefix = format!("{}/", cluster::GROUP);
         let records = view.range(&prefix, None);
@@ -50,7 +50,7 @@ impl Policies {
     }
 }
 
-/// What policies may go by of a node.
+/// Returns the parts of a Node that policies depend on.
 fn looked_at(record: &Option<Arc<Record>>) -> Option<(Value, Value)> {
     let node = record.as_ref().map(|record| object::decode(record))?;
     Some((node["metadata"]["labels"].clone(), node["status"]["addresses"].clone()))

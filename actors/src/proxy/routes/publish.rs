@@ -1,4 +1,4 @@
-//! On a voter: reads routes and certificates from its state, and again what a change concerns. Main function: [`run`].
+//! Computes routes and certificates from a voter's state, and updates them incrementally.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::context::Context;
 use crate::controllers::Queues;
 use crate::controllers::snapshot::{Decoded, Snapshot};
 
-/// Room for decoded objects, of which a change concerns few.
+/// Capacity of the decoded object cache. A change affects few objects.
 const DECODED_BYTES: usize = 1 << 20;
 
 /// How often a voter checks whether it should store or release host claims, while there are any.
@@ -31,11 +31,11 @@ const CLAIMS_PERIOD: Duration = Duration::from_secs(1);
 
 /// Publishes until the watches end.
 pub(super) async fn run(context: &Context, queues: &Queues) -> Result<(), Error> {
-    let mut catalogs = context.api.borrow().as_ref().ok_or("the API server ended")?.server.catalog();
+    let mut catalogs = context.api.borrow().as_ref().ok_or("the API server stopped")?.server.catalog();
     let mut defined = of_gateways(&catalogs.borrow_and_update());
     let mut view = context.view().await?;
     let kinds = [&INGRESS, &INGRESS_CLASS, &SECRET, &SERVICE, &NAMESPACE].map(|kind| object::prefix(kind, ""));
-    // Whatever kinds it has, now or later.
+    // Watch whole API groups, to cover kinds that are defined later.
     let groups = [GROUP, cluster::GROUP].map(|group| format!("{group}/").into());
     let own = [CLAIMS, ENFORCED, membership::keys::MEMBERS].map(Into::into);
     let prefixes = kinds.into_iter().chain(groups).chain(own).chain([object::prefix(&NODE, ""), sharing_key()]);
@@ -56,7 +56,7 @@ pub(super) async fn run(context: &Context, queues: &Queues) -> Result<(), Error>
                 let batch = batch?;
                 batch.iter().for_each(|event| reader.note(event, &mut changed));
                 if let Some(last) = batch.last().filter(|_| !changed.is_empty()) {
-                    // Watches are told before views.
+                    // Watches are notified before views are updated.
                     view = context.raft.read(Freshness::AtLeast(last.revision)).await?;
                 }
             }
@@ -64,7 +64,7 @@ pub(super) async fn run(context: &Context, queues: &Queues) -> Result<(), Error>
                 ended?;
                 let now = of_gateways(&catalogs.borrow_and_update());
                 if now != defined {
-                    // What was passed over is of a known kind now.
+                    // Objects that were skipped may now be of a known kind.
                     defined = now;
                     view = context.view().await?;
                     (reader, changed) = (Reader::default(), Changed::all(&view));
@@ -74,7 +74,7 @@ pub(super) async fn run(context: &Context, queues: &Queues) -> Result<(), Error>
     }
 }
 
-/// Kinds of the Gateway API that are served.
+/// Returns the served Gateway API kinds.
 fn of_gateways(catalog: &Catalog) -> Vec<&'static str> {
     catalog.stored().filter(|kind| kind.group == GROUP).map(|kind| kind.plural).collect()
 }
@@ -106,7 +106,7 @@ fn tell(context: &Context, queues: &Queues, reader: &mut Reader, objects: &Decod
         *known = Some(Arc::new(reader.published.clone()));
         news
     });
-    // Who leads writes it down.
+    // Enqueue status updates, which the leader writes.
     for one in said {
         match one.plural == INGRESS.plural {
             true => queues.refresh("ingress", controllers::Key::new(one.name.namespace, one.name.name)),

@@ -1,4 +1,5 @@
-//! What this node's state says of requests from outside, kept change by change: a change costs what hangs on it. Main type: [`Reader`].
+//! Incrementally derives the ingress configuration from this node's state. A change costs only as much as the objects
+//! that depend on it.
 
 use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -33,7 +34,7 @@ use crate::{
     controllers::acme::{ACCOUNT, NAMESPACE},
 };
 
-/// Objects to look at.
+/// The objects to reread.
 #[derive(Debug, Default)]
 pub(super) struct Changed {
     ingresses: BTreeSet<Name>,
@@ -49,7 +50,7 @@ pub(super) struct Changed {
 }
 
 impl Changed {
-    /// All there is.
+    /// Marks everything as changed.
     pub(super) fn all(view: &View) -> Self {
         let mut all = Self { classes: true, policies: true, ownership: true, workers: true, ..Self::default() };
         for record in view.range(&format!("{GROUP}/"), None) {
@@ -65,22 +66,22 @@ impl Changed {
     }
 }
 
-/// See the file's head.
+/// The derived ingress configuration and its dependency indexes.
 #[derive(Debug, Default)]
 pub(super) struct Reader {
-    /// For all nodes.
+    /// The objects sent to all nodes.
     pub(super) published: Published,
-    /// Of Gateways and their routes.
+    /// Evaluates Gateways and their routes.
     pub(super) judge: Judge,
-    /// Certificates to be had from an authority.
+    /// The requested ACME certificates.
     pub(super) wanted: Arc<Wanted>,
-    /// Owners of hosts, and the memory of regular expressions.
+    /// Host ownership and the memory budget of regular expressions.
     pub(super) registry: Registry,
     /// The revision that was read last.
     revision: u64,
-    /// Ingress classes of ours.
+    /// The IngressClasses that this controller serves.
     classes: BTreeSet<String>,
-    /// Secrets that each object names, and who names each.
+    /// The Secrets that each object refers to. `named_by` is the reverse index.
     names: BTreeMap<ObjectRef, BTreeSet<Name>>,
     named_by: BTreeMap<Name, BTreeSet<ObjectRef>>,
     wishes: BTreeMap<ObjectRef, Wishes>,
@@ -88,7 +89,7 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Takes note of what a change may concern: most Secrets are nobody's certificate.
+    /// Records what an event may affect. Most Secrets are not certificates of any route.
     pub(super) fn note(&self, event: &Event, changed: &mut Changed) {
         let subject = event.subject();
         if subject.key.starts_with(CLAIMS) {
@@ -116,7 +117,7 @@ impl Reader {
         }
     }
 
-    /// Looks at what changed. Returns objects of which something else may be said now.
+    /// Rereads the changed objects. Returns those whose status may have changed.
     pub(super) fn read(&mut self, view: &View, snapshot: &Snapshot<'_>, mut changed: Changed) -> BTreeSet<Key> {
         if changed.classes && self.read_classes(view) {
             let prefix = object::prefix(&INGRESS, "");
@@ -190,7 +191,7 @@ impl Reader {
         }
     }
 
-    /// Publishes what the registry allows of an object. Returns whether there is something else to report about it.
+    /// Publishes what the registry allows of an object. Returns whether its rejection status changed.
     fn publish_allowed(&mut self, key: &Key) -> bool {
         let (source, rejection) = self.registry.allowed(key).unzip();
         let json = source.map(|source| serde_json::to_vec(&source).unwrap_or_default());
@@ -204,7 +205,7 @@ impl Reader {
         before != rejection
     }
 
-    /// Tells whether other classes are ours now.
+    /// Rereads the IngressClasses. Returns whether the served set changed.
     fn read_classes(&mut self, view: &View) -> bool {
         let prefix = object::prefix(&INGRESS_CLASS, "");
         let classes = view.range(&prefix, None).map(|record| object::decode(record));
@@ -215,7 +216,7 @@ impl Reader {
         news
     }
 
-    /// The Secrets and certificates that one object wants now. `secrets`: those of which something else is wanted by it.
+    /// Sets the Secrets and ACME certificates that one object requests. Adds the affected Secrets to `secrets`.
     fn set(&mut self, who: ObjectRef, mut named: BTreeSet<Name>, wishes: Wishes, secrets: &mut BTreeSet<Name>) {
         named.extend(wishes.keys().cloned());
         let before = self.names.remove(&who).unwrap_or_default();
@@ -245,7 +246,7 @@ impl Reader {
 
     fn publish(&mut self, object: &ObjectRef, json: Option<Vec<u8>>) {
         match json {
-            // What is the same stays the same, down to its place in memory: others look there first.
+            // Keep the same allocation for an unchanged value, because consumers compare pointers first.
             Some(json) if self.published.get(object).is_some_and(|known| **known == *json) => {}
             Some(json) => _ = self.published.insert(object.clone(), json.into()),
             None if self.published.contains_key(object) => _ = self.published.remove(object),
@@ -260,7 +261,7 @@ impl Reader {
         self.publish(&object, record.map(certificate));
     }
 
-    /// What authorities are answered, and what they are to be asked for.
+    /// Updates the ACME challenge route and the set of certificates to request.
     fn answer(&mut self, view: &View) {
         let mut all = Wishes::new();
         self.wishes.values().for_each(|wishes| acme::join(&mut all, wishes.clone()));
@@ -283,7 +284,7 @@ impl Reader {
     }
 }
 
-/// The key of the ConfigMap that lists shared hosts.
+/// Returns the key of the ConfigMap that lists shared hosts.
 pub(super) fn sharing_key() -> store::Key {
     object::key(&CONFIG_MAP, NAMESPACE, sharing::CONFIG_MAP)
 }
@@ -296,13 +297,13 @@ fn of<'a>(view: &'a View, kind: &Kind, name: &Name) -> Option<&'a Arc<Record>> {
     view.get(&object::key(kind, &name.namespace, &name.name))
 }
 
-/// What nodes know an object's part by.
+/// Returns the name under which an object's routes are published.
 fn route(plural: &str, name: &Name) -> ObjectRef {
     let Name { namespace, name } = name;
     ObjectRef { kind: ObjectKind::Route, namespace: namespace.clone(), name: format!("{plural}/{name}") }
 }
 
-/// What an Ingress of ours says, the Secrets that it names, and what it wishes for.
+/// Returns an Ingress's routes, the Secrets that it refers to and the ACME certificates that it requests.
 fn read(object: &Value) -> (Option<Source>, BTreeSet<Name>, Wishes) {
     let reading = ingress::read(object);
     // A canary is not served at all.
@@ -313,7 +314,7 @@ fn read(object: &Value) -> (Option<Source>, BTreeSet<Name>, Wishes) {
     (Some(reading.source), secrets.collect(), acme::of_ingress(object))
 }
 
-/// As the data plane is told: fields as in the Secret.
+/// Serializes a TLS Secret for the data plane, with the Secret's field names.
 fn certificate(record: &Arc<Record>) -> Vec<u8> {
     let secret = object::decode(record);
     let part = |name: &str| secret.get("data").and_then(|data| data.get(name)).cloned().unwrap_or_default();

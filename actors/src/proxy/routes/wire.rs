@@ -1,5 +1,5 @@
-//! What crosses `mesh/rpc/1` as the answer to [`net::calls::ROUTES`]: frames of [`Told`], JSON whose fields may grow. Kinds that a later
-//! release adds are passed over.
+//! The response stream of [`net::calls::ROUTES`] on `mesh/rpc/1`: JSON frames of [`RouteUpdate`], which may gain
+//! fields. Unknown kinds from later releases are skipped.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use super::{ExcludedNodes, changes, workers};
 use crate::context::Context;
 use crate::context::Published;
 
-/// Objects of one frame weigh about so much, in bytes, unless one alone is larger.
+/// Approximate frame size in bytes. A single larger object exceeds it.
 const FRAME_BYTES: usize = 256 << 10;
 
-/// Largest question, in bytes: there is nothing to ask yet.
+/// Maximum request size in bytes. The request has no fields yet.
 const QUESTION_BYTES: usize = 1 << 10;
 
 const KINDS: &[(&str, ObjectKind)] = &[
@@ -26,12 +26,12 @@ const KINDS: &[(&str, ObjectKind)] = &[
     ("clusterPolicy", ObjectKind::ClusterPolicy),
 ];
 
-/// Some changes.
+/// A batch of changes.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Told {
     changes: Vec<Change>,
-    /// All that there is was told.
+    /// Whether the receiver's state is complete after this frame.
     whole: bool,
 }
 
@@ -41,20 +41,21 @@ struct Change {
     kind: String,
     namespace: String,
     name: String,
-    /// JSON; absent where it is gone.
+    /// The object as JSON, or `None` if it was deleted.
     value: Option<String>,
 }
 
-/// Tells a node all there is, then what changes, until either side ends it. A worker that may not serve gets no routes and no keys.
+/// Streams the full configuration and then its changes to a node, until either side closes. A worker that may not serve
+/// ingress gets no routes and no keys.
 ///
 /// # Errors
-/// Where this node serves no API, and when the channel ends.
+/// Fails if this node does not serve the API or the channel fails.
 pub async fn serve(context: &Context, caller: Caller, mut channel: Channel) -> Result<(), Error> {
     let Caller::Member(id, _) = caller else { return Err("the caller is not a member".into()) };
     if context.api.borrow().is_none() {
-        return Err("this node serves no API".into());
+        return Err("this node does not serve the API".into());
     }
-    channel.receive_within(QUESTION_BYTES).await?.ok_or("no question")?;
+    channel.receive_within(QUESTION_BYTES).await?.ok_or("no request received")?;
     let (mut asker, mut sender) = channel.split();
     let (mut routes, mut excluded) = (context.routes.subscribe(), context.judge.subscribe());
     let mut known = Arc::new(Published::new());
@@ -75,14 +76,15 @@ pub async fn serve(context: &Context, caller: Caller, mut channel: Channel) -> R
     }
 }
 
-/// Routes go too: without its certificate, a proxy would serve a TLS host in clear text instead of redirecting.
+/// Removes the routes as well as the keys. Without its certificate, a proxy would serve a TLS host in clear text
+/// instead of redirecting.
 fn without_ingress(all: &Published) -> Published {
     let excluded = ExcludedNodes::object();
     let rest = all.iter().filter(|(object, _)| object.kind == ObjectKind::ClusterPolicy || **object == excluded);
     rest.map(|(object, json)| (object.clone(), json.clone())).collect()
 }
 
-/// From one state to the next, in frames of bounded size.
+/// Splits the changes from `old` to `new` into frames of bounded size.
 fn differences(old: &Published, new: &Published) -> Vec<Told> {
     let (mut all, mut frame, mut bytes) = (Vec::new(), Told::default(), 0);
     for (object, json) in changes(old, new) {
@@ -102,7 +104,7 @@ fn differences(old: &Published, new: &Published) -> Vec<Told> {
 }
 
 impl Told {
-    /// Takes the changes over; tells whether all is known now.
+    /// Applies the changes. Returns whether the state is now complete.
     pub(super) fn apply(self, published: &mut Published) -> bool {
         for Change { kind, namespace, name, value } in self.changes {
             let Some((_, kind)) = KINDS.iter().find(|(known, _)| *known == kind) else { continue };
@@ -126,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn differences_lead_from_one_state_to_the_next() {
+    fn differences_transform_old_into_new() {
         let large = "x".repeat(FRAME_BYTES);
         let states =
             [published(&[]), published(&[("a", "1"), ("b", &large), ("c", "3")]), published(&[("a", "2"), ("c", "3")])];
@@ -143,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_form_is_read_for_ever() {
+    fn parses_first_wire_format() {
         let sample = r#"{"changes":[{"kind":"route","namespace":"d","name":"a","value":"1"}],"whole":true}"#;
         let frame = &differences(&Published::new(), &published(&[("a", "1")]))[0];
         assert_eq!(serde_json::to_string(frame).unwrap(), sample);

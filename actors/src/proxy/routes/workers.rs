@@ -1,5 +1,4 @@
-//! Which members may serve Ingresses and Gateways, and so receive their TLS keys. Main function: [`may_serve`].
-//! See `docs/adr/091-workers-get-no-keys-by-default.md`.
+//! Decides which members may serve Ingresses and Gateways, and so receive their TLS keys. See ADR 091.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -19,7 +18,8 @@ use super::claims::ENFORCED;
 /// `true` on a worker's Node lets it serve, and `false` stops it. NodeRestriction keeps a node from setting labels of this domain.
 const LABEL: &str = "node-restriction.kubernetes.io/ingress";
 
-/// The workers that may not serve, as every data plane is told. It travels as a route without rules, which older releases ignore.
+/// The workers that may not serve, as sent to every data plane. It is encoded as a route without rules, which older
+/// releases ignore.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct ExcludedNodes {
@@ -27,7 +27,7 @@ pub(crate) struct ExcludedNodes {
 }
 
 impl ExcludedNodes {
-    /// Its name among the routes. No other route is without a namespace.
+    /// Returns its name among the routes. It is the only route without a namespace.
     pub(crate) fn object() -> ObjectRef {
         ObjectRef { kind: ObjectKind::Route, namespace: String::new(), name: "excluded-nodes".into() }
     }
@@ -40,7 +40,7 @@ impl ExcludedNodes {
     }
 }
 
-/// Whether a member is sent routes and TLS keys.
+/// Returns whether a member is sent routes and TLS keys.
 pub(super) fn may_serve(view: &View, member: &Member) -> bool {
     // Any other member may become a voter, which holds every Secret.
     if member.voter != VoterPreference::Barred {
@@ -61,7 +61,7 @@ fn worker_may_serve(joined: Revision, label: Option<(&str, Revision)>, enforced:
     }
 }
 
-/// Whether a change of a Node changes [`LABEL`].
+/// Returns whether a Node event changes [`LABEL`].
 pub(super) fn is_relabelled(event: &Event) -> bool {
     let of = |record: &Option<Arc<Record>>| record.as_deref().and_then(label).map(str::to_owned);
     of(&event.old) != of(&event.new)
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_excluded_worker_announces_no_gateway_address() {
+    fn excluded_worker_announces_no_gateway_address() {
         let json = r#"{"excludedNodes":["w"]}"#;
         assert_eq!(routing::Source::decode(json.as_bytes()).unwrap(), routing::Source::default());
         let mut wanted = [1, 2].map(|last| Wanted { address: [192, 0, 2, last].into(), nodes: None });
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_worker_serves_only_with_an_administrators_label() {
+    fn new_worker_serves_only_with_label() {
         // The worker joined at revision 10.
         for (label, enforced, expect) in [
             (None, Some(5), false),

@@ -1,7 +1,8 @@
-//! The form of a backup, which is read for ever: `meshback`, the form's version (`u32`), then frames of a length (`u32`, not
-//! 0) and that many bytes, then a length of 0, then the SHA-256 of all before. Numbers are little-endian. The first frame is
-//! a [`Header`] in JSON, whose fields may grow; the others are the store's snapshot chunks (see `store::wire`). Main
-//! functions: [`write()`] and [`read`].
+//! The backup file format, which must stay readable in all future releases.
+//!
+//! A file consists of the magic `meshback`, the format version (`u32`), frames of a non-zero length (`u32`) and that
+//! many bytes, a zero length, and the SHA-256 of all preceding bytes. Integers are little-endian. The first frame is a
+//! [`Header`] in JSON, which may gain fields. The others are the store's snapshot chunks (see `store::wire`).
 
 use std::io::{self, Read};
 
@@ -11,32 +12,32 @@ use store::wire::CHUNK_LIMIT_BYTES;
 
 use crate::home::KeyBytes;
 
-/// How every backup begins.
+/// The first bytes of every backup.
 const MAGIC: &[u8; 8] = b"meshback";
 
-/// The form that is written; older ones are read too.
+/// The format version that is written. Older versions remain readable.
 const VERSION: u32 = 1;
 
-/// Largest header, in bytes: hundreds of fields fit.
+/// Maximum header size in bytes, enough for hundreds of fields.
 const HEADER_LIMIT: usize = 64 << 10;
 
-/// What a backup is of.
+/// Metadata of a backup.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Header {
-    /// Id of the cluster.
+    /// The cluster ID.
     pub cluster: String,
-    /// Name of the node that made it.
+    /// Name of the node that took the backup.
     pub node: String,
-    /// Release of mesh that made it.
+    /// The Mesh release that took the backup.
     pub release: String,
-    /// When, by that node's clock: Unix seconds.
+    /// Creation time in Unix seconds, by that node's clock.
     pub created: i64,
-    /// The newest revision that it holds.
+    /// The latest revision in the backup.
     pub revision: u64,
-    /// What its cluster's commands may make use of.
+    /// The cluster's feature level.
     pub feature_level: u32,
-    /// Opens the cluster's secrets: whoever has it can make himself administrator.
+    /// Decrypts the cluster's secrets. Anyone who has it can gain administrator access.
     pub cluster_key: KeyBytes,
 }
 
@@ -47,32 +48,33 @@ impl std::fmt::Debug for Header {
     }
 }
 
-/// Why bytes are no backup.
+/// An error while reading a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// They cannot be read.
+    /// Reading failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// Something else.
-    #[error("it is no backup: name a file that `mesh backup` wrote")]
+    /// The file is not a backup.
+    #[error("it is not a backup: specify a file written by `mesh backup`")]
     Foreign,
-    /// A later release's form.
-    #[error("it has form {0} and this release reads up to {VERSION}: restore it with the release that wrote it")]
+    /// The format version is from a newer release.
+    #[error("it has format version {0}, but this release reads up to {VERSION}: restore it with the release that \
+     wrote it")]
     Newer(u32),
-    /// They end too early.
-    #[error("it is cut off: it ends after {0} bytes; copy it again, or take another backup")]
+    /// The file is truncated.
+    #[error("it is truncated after {0} bytes: copy it again, or take another backup")]
     CutOff(u64),
-    /// They were changed.
-    #[error("it is damaged, before byte {at} ({why}): copy it again, or take another backup")]
+    /// The file is corrupted.
+    #[error("it is corrupted before byte {at} ({why}): copy it again, or take another backup")]
     Damaged {
-        /// Where that showed.
+        /// Offset at which the corruption was detected.
         at: u64,
-        /// How.
+        /// What is wrong.
         why: String,
     },
 }
 
-/// The bytes of a backup, a piece per chunk.
+/// Encodes a backup, yielding one buffer per chunk.
 pub fn write(
     header: &Header,
     chunks: impl Iterator<Item = io::Result<Vec<u8>>>,
@@ -99,11 +101,11 @@ fn frame(bytes: &[u8]) -> io::Result<Vec<u8>> {
     Ok([&length.to_le_bytes(), bytes].concat())
 }
 
-/// Reads a backup to its end and gives each chunk to `take`, which says what is wrong with it. What came of the chunks may be
-/// used only if this succeeds: that they are whole is known at the end.
+/// Reads a whole backup and passes each chunk to `take`, which may reject it. Use the chunks only if this function
+/// succeeds, because the checksum is at the end.
 ///
 /// # Errors
-/// [`ArchiveError`].
+/// See [`ArchiveError`].
 pub fn read(from: impl Read, mut take: impl FnMut(&[u8]) -> Result<(), String>) -> Result<Header, ArchiveError> {
     let mut source = Source { from, at: 0, digest: Digest::new(&SHA256) };
     if source.exactly(MAGIC.len())? != MAGIC {
@@ -120,15 +122,15 @@ pub fn read(from: impl Read, mut take: impl FnMut(&[u8]) -> Result<(), String>) 
     }
     let expected = source.digest.clone().finish();
     if source.exactly(SHA256_OUTPUT_LEN)? != expected.as_ref() {
-        return Err(source.damaged("its checksum is another"));
+        return Err(source.damaged("checksum mismatch"));
     }
     match source.from.read(&mut [0])? {
         0 => Ok(header),
-        _ => Err(source.damaged("something follows its end")),
+        _ => Err(source.damaged("trailing data after the checksum")),
     }
 }
 
-/// Counts and sums up what is read.
+/// A reader that tracks its offset and checksum.
 struct Source<R> {
     from: R,
     at: u64,
@@ -136,7 +138,7 @@ struct Source<R> {
 }
 
 impl<R: Read> Source<R> {
-    /// That many bytes.
+    /// Reads exactly `length` bytes.
     fn exactly(&mut self, length: usize) -> Result<Vec<u8>, ArchiveError> {
         let mut bytes = Vec::new();
         self.from.by_ref().take(length as u64).read_to_end(&mut bytes)?;
@@ -150,11 +152,11 @@ impl<R: Read> Source<R> {
         Ok(bytes.iter().rev().fold(0, |number, byte| number << 8 | u32::from(*byte)))
     }
 
-    /// The next frame; `None` at the end.
+    /// Reads the next frame, or returns `None` at the end marker.
     fn frame(&mut self, limit: usize) -> Result<Option<Vec<u8>>, ArchiveError> {
         match self.number()? as usize {
             0 => Ok(None),
-            length if length > limit => Err(self.damaged(&format!("a part of {length} bytes is over the limit"))),
+            length if length > limit => Err(self.damaged(&format!("a frame of {length} bytes exceeds the limit"))),
             length => self.exactly(length).map(Some),
         }
     }

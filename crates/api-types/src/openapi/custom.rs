@@ -1,4 +1,4 @@
-//! The schema of a custom kind, as documents have it. Main function: [`definition`].
+//! Renders the OpenAPI schema of a custom kind.
 
 use std::sync::LazyLock;
 
@@ -6,13 +6,13 @@ use super::{Dialect, Resource, enrich, group_version_kind};
 use crate::schemas;
 use serde_json::{Map, Value, json};
 
-/// Type of every object's metadata.
+/// The type name of `ObjectMeta`.
 const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 
-/// Marks what may have fields that the schema does not name.
+/// The marker that allows fields which the schema does not declare.
 const PRESERVE: &str = "x-kubernetes-preserve-unknown-fields";
 
-/// The fields that every object has, in the words that built-in kinds have for them: people read these in `kubectl explain`.
+/// The fields that every object has, with the same descriptions as in built-in kinds, for `kubectl explain`.
 static COMMON: LazyLock<Vec<(&str, Value)>> = LazyLock::new(|| {
     let any = schemas::definitions(schemas::find("", "v1", "ConfigMap").into_iter(), "#/");
     let about = |field: &str| any["io.k8s.api.core.v1.ConfigMap"]["properties"][field]["description"].clone();
@@ -23,15 +23,15 @@ static COMMON: LazyLock<Vec<(&str, Value)>> = LazyLock::new(|| {
     ]
 });
 
-/// What OpenAPI 2 has no word for.
+/// Keywords that are dropped for OpenAPI v2.
 const NOT_IN_V2: &[&str] = &["anyOf", "oneOf", "not", "default", "nullable"];
 
-/// Name and schema of a custom kind.
+/// Returns the type name and schema of a custom kind.
 pub(super) fn definition(resource: &Resource, dialect: Dialect) -> Option<(String, Value)> {
     let (name, custom) = resource.custom?;
     let mut schema = custom.written();
     if dialect == Dialect::V2 && schema.get(PRESERVE) == Some(&Value::Bool(true)) {
-        // Clients of OpenAPI 2 take what has fields to have no others.
+        // OpenAPI v2 clients reject unknown fields if a schema declares any properties.
         schema = json!({ "type": "object" });
     } else {
         if dialect == Dialect::V2 {
@@ -51,7 +51,7 @@ pub(super) fn definition(resource: &Resource, dialect: Dialect) -> Option<(Strin
     Some((name.to_owned(), schema))
 }
 
-/// As clients of OpenAPI 2 can read it: what may be anything says nothing of itself.
+/// Simplifies a schema for OpenAPI v2. Int-or-string, nullable and free-form values become untyped.
 fn simplify(schema: &mut Value) {
     let Some(fields) = schema.as_object_mut() else { return };
     let is_free = |name: &str| fields.get(name) == Some(&Value::Bool(true));

@@ -1,11 +1,11 @@
-//! Adds to a schema what the type crate leaves out and clients rely on: merge strategies (kubectl's patches), list types
-//! (server-side apply), kinds (finding the schema of an object), defaults, upstream's form of the odd scalars.
+//! Adds what k8s-openapi's schemas omit but clients rely on: patch strategies (for kubectl), list types (for
+//! server-side apply), group-version-kind markers, defaults, and upstream's schemas of special scalars.
 
 use super::{Dialect, group_version_kind};
 use api::facts::{self, Field, ListKind, Shape, Type};
 use serde_json::{Map, Value, json};
 
-/// Types whose form is neither an object with fields nor what the type crate says: name, form in v2, form in v3.
+/// Builds a replacement schema. `FORMS` lists the types that need one: name, v2 schema and v3 schema.
 type Form = fn() -> Value;
 const FORMS: &[(&str, Form, Form)] = &[
     (
@@ -28,7 +28,7 @@ const FORMS: &[(&str, Form, Form)] = &[
     ),
 ];
 
-/// Kinds that the type crate does not tell as such, found in every group.
+/// Kinds that exist in every group and that k8s-openapi does not mark as kinds.
 const COMMON_KINDS: &[(&str, &str)] = &[
     ("io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions", "DeleteOptions"),
     ("io.k8s.apimachinery.pkg.apis.meta.v1.Status", "Status"),
@@ -96,7 +96,7 @@ fn is_list(shape: Shape) -> bool {
     matches!(shape, Shape::List(_))
 }
 
-/// OpenAPI 3.0 ignores what stands beside a `$ref`: there the reference goes into an `allOf`.
+/// OpenAPI 3.0 ignores the siblings of a `$ref`, so such a reference is wrapped in `allOf`.
 pub(super) fn references(schema: &mut Value, dialect: Dialect) {
     let Some(object) = schema.as_object_mut().filter(|_| dialect == Dialect::V3) else { return };
     if object.len() > 1

@@ -1,8 +1,7 @@
-//! OpenAPI documents in protobuf. That of version 2 is the only form kubectl up to 1.28 asks for (`apply`, `explain` and validation
-//! fail without it).
+//! Encodes OpenAPI documents as gnostic protobuf messages.
 //!
-//! Main entries: [`v2`] and [`v3`]. The messages are gnostic's, as tables of the fields our documents have: what a table does not
-//! name is left out.
+//! kubectl up to 1.28 requests only the protobuf form of v2; `apply`, `explain` and validation fail without it. The
+//! message tables list only the fields that our documents use, and all others are omitted.
 
 use serde_json::{Map, Value};
 
@@ -13,9 +12,9 @@ mod v3;
 struct Message {
     /// JSON name, field number, form.
     fields: &'static [(&'static str, u32, Form)],
-    /// Where members beginning with `x-` go, as (name, value) pairs.
+    /// The field number for `x-` extensions, encoded as name-value pairs.
     extensions: Option<u32>,
-    /// It lies in a message that holds either it or a reference.
+    /// Whether the message is wrapped in a `oneof` of itself or a reference.
     or_reference: bool,
 }
 
@@ -30,17 +29,17 @@ enum Form {
     Bool,
     /// Any JSON, as YAML text in a message of its own.
     Any,
-    /// A message, inside of others that hold nothing but this field.
+    /// A message, nested in single-field wrapper messages with these field numbers.
     Message(&'static [u32], &'static Message),
-    /// A text inside of such a message.
+    /// A string in a single-field wrapper message.
     TextWithin(u32),
-    /// A map: (name, value) pairs in this field of a message of their own, each value inside of others as above.
+    /// A map: name-value pairs in this field of a separate message, with each value wrapped as for `Message`.
     Named(u32, &'static [u32], &'static Message),
-    /// A list of parameters: what each is depends on its place.
+    /// A list of parameters, whose message type depends on their `in` value.
     Parameters,
-    /// A list of messages, each inside of others as above.
+    /// A list of messages, each wrapped as for `Message`.
     List(&'static [u32], &'static Message),
-    /// A number, bool or text, in a message that tells which; nothing else has a place there.
+    /// A number, bool or string in a `oneof`. Other values are omitted.
     Scalar,
 }
 
@@ -114,7 +113,7 @@ fn object(table: &Message, value: &Value) -> Vec<u8> {
     }
 }
 
-/// As protobuf's `oneof` of a number, a bool and a text.
+/// Encodes a `oneof` of a number, a bool and a string.
 fn scalar(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::Number(number) => {
@@ -128,7 +127,7 @@ fn scalar(value: &Value) -> Option<Vec<u8>> {
     }
 }
 
-/// Puts a message into others, the last number innermost.
+/// Nests a message in wrapper messages. The last field number is the innermost.
 fn wrapped(within: &[u32], inner: Vec<u8>) -> Vec<u8> {
     within.iter().rev().fold(inner, |inner, number| {
         let mut outer = Vec::with_capacity(inner.len() + 8);
@@ -144,7 +143,7 @@ fn pair(name: &str, value: &[u8]) -> Vec<u8> {
     out
 }
 
-/// JSON is YAML.
+/// Encodes gnostic's `Any`, which holds YAML. JSON is valid YAML.
 fn any(value: &Value) -> Vec<u8> {
     let mut out = Vec::new();
     bytes(&mut out, 2, value.to_string().as_bytes());
@@ -195,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn schemas_of_version_3_stand_beside_references() {
+    fn v3_schemas_are_wrapped_with_references() {
         let check = |schema: Value, expect: &[u8]| {
             let document = json!({ "components": { "schemas": { "A": schema } } });
             let named = [b"\x0a\x01A\x12", &[expect.len() as u8][..], expect].concat();

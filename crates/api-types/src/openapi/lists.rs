@@ -1,9 +1,9 @@
-//! The schema of a kind's list. The type crate has one generic list without a schema.
+//! Builds the schema of a kind's list type. k8s-openapi has only a generic list without a schema.
 
 use super::{Dialect, Resource, group_version_kind, type_name};
 use serde_json::{Value, json};
 
-/// Type of a list's metadata.
+/// The type name of `ListMeta`.
 const LIST_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta";
 
 /// Full type name of a resource's list, if the kind has a schema.

@@ -1,4 +1,4 @@
-//! Paths of a resource and the operations on them.
+//! Renders a resource's OpenAPI paths and operations.
 
 use super::{Dialect, Resource, group_version_kind, lists, parameters, path as group_path, type_name};
 use serde_json::{Map, Value, json};
@@ -14,7 +14,8 @@ const PATCH_MEDIA: &[&str] = &[
     "application/apply-patch+yaml",
 ];
 
-/// Those of custom kinds, whose lists strategic merge knows nothing of: kubectl goes by this.
+/// Patch media types of custom kinds, which do not support strategic merge. kubectl picks its patch type from this
+/// list.
 const CUSTOM_PATCH_MEDIA: &[&str] =
     &["application/json-patch+json", "application/merge-patch+json", "application/apply-patch+yaml"];
 
@@ -44,7 +45,7 @@ struct Verb {
     word: &'static str,
 }
 
-/// One path and what is there.
+/// One path of a resource, for rendering its operations.
 struct Place<'a> {
     resource: &'a Resource,
     dialect: Dialect,
@@ -58,7 +59,7 @@ struct Place<'a> {
     suffix: String,
 }
 
-/// The paths of a resource, each with its operations.
+/// Returns the paths of a resource, each with its operations.
 pub(super) fn paths(resource: &Resource, dialect: Dialect) -> Vec<(String, Value)> {
     let base = format!("/{}", group_path(resource.group, resource.version));
     let home = if resource.namespaced { format!("{base}/namespaces/{{namespace}}") } else { base.clone() };
@@ -161,14 +162,14 @@ impl Place<'_> {
         responses
     }
 
-    /// `core_v1`, `rbacAuthorization_v1`.
+    /// Returns the tag, such as `core_v1` or `rbacAuthorization_v1`.
     fn tag(&self) -> String {
         let group = group_name(self.resource.group);
         let (first, rest) = group.split_at(1);
         format!("{}{rest}_{}", first.to_ascii_lowercase(), self.resource.version)
     }
 
-    /// As generated clients name their methods: `readCoreV1NamespacedConfigMap`.
+    /// Returns the operation ID, which generated clients use as a method name: `readCoreV1NamespacedConfigMap`.
     fn operation_id(&self, verb: &Verb) -> String {
         let group = group_name(self.resource.group);
         let version = capitalised(self.resource.version);
@@ -185,7 +186,7 @@ fn content(media: &[&str], schema: &Value) -> Value {
     media.iter().map(|one| ((*one).to_owned(), json!({ "schema": schema }))).collect::<Map<_, _>>().into()
 }
 
-/// A group in operation ids: `Core`, `Apps`, `RbacAuthorization`.
+/// Returns a group's name in operation IDs: `Core`, `Apps`, `RbacAuthorization`.
 fn group_name(group: &str) -> String {
     match group.strip_suffix(".k8s.io").unwrap_or(group) {
         "" => "Core".to_owned(),

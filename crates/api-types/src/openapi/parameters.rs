@@ -1,6 +1,7 @@
-//! Path and query parameters of operations. kubectl looks `dryRun` and `fieldValidation` up in the document before it uses them.
+//! Path and query parameters of operations. kubectl checks that the document lists `dryRun` and `fieldValidation`
+//! before it uses them.
 //!
-//! Main type: [`Parameter`]. Spec: <https://kubernetes.io/docs/reference/using-api/api-concepts/>.
+//! See <https://kubernetes.io/docs/reference/using-api/api-concepts/>.
 
 use super::Dialect;
 use serde_json::{Value, json};
@@ -32,22 +33,22 @@ const fn row(
 
 /// All query parameters.
 const QUERY: &[Parameter] = &[
-    row("pretty", "string", EVERY, "'true' indents the answer."),
+    row("pretty", "string", EVERY, "If 'true', the response is pretty-printed."),
     row("allowWatchBookmarks", "boolean", LIST, "Whether a watch may send BOOKMARK events."),
-    row("continue", "string", SELECTS, "Where the next page begins, as the last page said."),
-    row("fieldSelector", "string", SELECTS, "Only objects with these field values."),
-    row("labelSelector", "string", SELECTS, "Only objects with these labels."),
-    row("limit", "integer", SELECTS, "Objects per page at most."),
-    row("resourceVersion", "string", SELECTS, "How recent the answer has to be; where a watch begins."),
-    row("resourceVersionMatch", "string", SELECTS, "How resourceVersion is meant: NotOlderThan or Exact."),
-    row("sendInitialEvents", "boolean", LIST, "Whether a watch begins with the objects that are there."),
-    row("timeoutSeconds", "integer", SELECTS, "After how many seconds the call ends."),
-    row("watch", "boolean", LIST, "Whether to send changes as they happen."),
-    row("dryRun", "string", CHANGES, "'All' checks the request and stores nothing."),
-    row("fieldManager", "string", WRITES, "Who makes the change, for managedFields."),
-    row("fieldValidation", "string", WRITES, "What unknown and duplicate fields do: Ignore, Warn or Strict."),
-    row("force", "boolean", PATCH, "Whether an apply takes over fields that others manage."),
-    row("gracePeriodSeconds", "integer", DELETES, "Seconds the object may take to end."),
+    row("continue", "string", SELECTS, "The continue token from the previous page."),
+    row("fieldSelector", "string", SELECTS, "Restricts the objects by their fields."),
+    row("labelSelector", "string", SELECTS, "Restricts the objects by their labels."),
+    row("limit", "integer", SELECTS, "The maximum number of objects per page."),
+    row("resourceVersion", "string", SELECTS, "The resource version that a list must reflect, or from which a watch starts."),
+    row("resourceVersionMatch", "string", SELECTS, "How resourceVersion is applied: NotOlderThan or Exact."),
+    row("sendInitialEvents", "boolean", LIST, "Whether a watch starts with events for the existing objects."),
+    row("timeoutSeconds", "integer", SELECTS, "The timeout of the call, in seconds."),
+    row("watch", "boolean", LIST, "Whether to stream changes as events."),
+    row("dryRun", "string", CHANGES, "If 'All', the request is validated but not persisted."),
+    row("fieldManager", "string", WRITES, "The name of the manager that makes the change, recorded in managedFields."),
+    row("fieldValidation", "string", WRITES, "How to handle unknown and duplicate fields: Ignore, Warn or Strict."),
+    row("force", "boolean", PATCH, "Whether an apply takes ownership of conflicting fields from other managers."),
+    row("gracePeriodSeconds", "integer", DELETES, "The grace period before the object is deleted, in seconds."),
     row("orphanDependents", "boolean", DELETES, "Deprecated: use propagationPolicy."),
     row("propagationPolicy", "string", DELETES, "What happens to dependents: Orphan, Background or Foreground."),
 ];

@@ -1,9 +1,9 @@
-//! The documents as their readers use them: kubectl, client generators.
+//! Tests of the documents as kubectl and client generators use them.
 
 use super::*;
 use std::collections::BTreeSet;
 
-/// All that is built in.
+/// Returns all built-in resources.
 fn served() -> Vec<Resource> {
     api::kinds::KINDS.iter().map(|kind| Resource::from(*kind)).collect()
 }
@@ -12,7 +12,7 @@ fn group(group: &str, version: &str) -> Vec<Resource> {
     served().into_iter().filter(|one| one.group == group && one.version == version).collect()
 }
 
-/// What is at a pointer in the v3 document of the core group.
+/// Asserts the value at a pointer in the core group's v3 document.
 fn check(pointer: &str, expect: Value) {
     let document = v3(&group("", "v1"), "v1.36.0");
     assert_eq!(document.pointer(pointer), Some(&expect), "{pointer}");
@@ -47,7 +47,7 @@ fn metadata_is_not_required_of_objects() {
 }
 
 #[test]
-fn writes_tell_their_query_parameters() {
+fn writes_list_their_query_parameters() {
     let document = v3(&group("", "v1"), "v1.36.0");
     for (path, method, wanted) in [
         (
@@ -111,7 +111,7 @@ fn everything() -> Vec<Resource> {
 }
 
 #[test]
-fn every_reference_leads_somewhere() {
+fn every_reference_resolves() {
     for document in [v3(&everything(), "v1.36.0"), v2(&everything(), "v1.36.0"), v2(&served(), "v1.36.0")] {
         let mut found = BTreeSet::new();
         collect_references(&document, &mut found);
@@ -122,9 +122,10 @@ fn every_reference_leads_somewhere() {
     }
 }
 
-/// A field that the type crate has and the facts lack (or the reverse) would be a field that validation refuses.
+/// Validation would reject a field that is in k8s-openapi's schema but not in the built-in type table. The reverse is
+/// checked too.
 #[test]
-fn facts_and_schemas_agree_on_fields() {
+fn type_table_and_schemas_agree_on_fields() {
     let document = v3(&everything(), "v1.36.0");
     let schemas = document["components"]["schemas"].as_object().expect("an object");
     let mut compared = 0;
@@ -149,7 +150,7 @@ fn documents_are_reproducible_and_the_index_names_them() {
 }
 
 #[test]
-fn custom_kinds_have_what_every_object_has() {
+fn custom_kinds_have_common_fields() {
     let definitions = |schema: Value| {
         let names = json!({ "kind": "Note", "listKind": "NoteList", "plural": "notes", "singular": "note" });
         let version = json!({ "name": "v1", "served": true, "storage": true, "schema": { "openAPIV3Schema": schema } });

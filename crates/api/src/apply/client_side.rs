@@ -1,7 +1,7 @@
-//! Objects that `kubectl apply` made by itself, once it applies them by the server: its own words are no conflict.
+//! Upgrade from client-side to server-side apply: fields set by client-side `kubectl apply` do not conflict.
 //!
-//! Main functions: [`settle`] and [`record`]. Both look at the annotation in which it keeps what it said, and only where the manager is the one
-//! that kubectl calls itself. That the old manager's fields become the new one's is kubectl's own doing, by a patch of `managedFields`. Spec:
+//! This uses the last-applied-configuration annotation and applies only to kubectl's default field manager. kubectl
+//! itself migrates the old manager's fields by patching `managedFields`. See
 //! <https://kubernetes.io/docs/reference/using-api/server-side-apply/#upgrading-from-client-side-apply-to-server-side-apply>.
 
 use serde_json::Value;
@@ -15,13 +15,13 @@ use crate::{
     strict,
 };
 
-/// What kubectl calls itself where it applies by the server; whoever names another manager opts out.
+/// kubectl's default field manager for server-side apply. Using another name opts out.
 const KUBECTL: &str = "kubectl";
 
-/// Where it keeps what it applied last.
+/// The annotation in which kubectl stores the last applied configuration.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// What is left of conflicts without the fields that `kubectl apply` set and nobody has changed since.
+/// Drops conflicts on fields that client-side `kubectl apply` set and that have not changed since.
 pub(super) fn settle<'e>(
     conflicts: Vec<(&'e Entry, Set)>,
     live: &Value,
@@ -36,7 +36,7 @@ pub(super) fn settle<'e>(
     left.filter(|(_, shared)| !shared.is_empty()).collect()
 }
 
-/// The fields that were applied last and have the same values still.
+/// Returns the fields of the last applied configuration that still have the applied values.
 fn still_said(live: &Value, ty: &'static Type, writer: &Writer<'_>) -> Option<Set> {
     let (mut last, _) = strict::parse(meta::annotation(live, LAST_APPLIED)?.as_bytes()).ok()?;
     strict::conform(&mut last, Some(ty)).ok()?;
@@ -48,7 +48,7 @@ fn still_said(live: &Value, ty: &'static Type, writer: &Writer<'_>) -> Option<Se
     Some(fields_of(&last, node).difference(&since.added).difference(&since.modified).difference(&since.removed))
 }
 
-/// Keeps the annotation of an object that has it as new as what is applied, so that either way of applying can follow the other.
+/// Updates the last-applied annotation if the object has one, so that client-side and server-side apply can alternate.
 pub(super) fn record(object: &mut Value, config: &Value, writer: &Writer<'_>) {
     let known = meta::annotation(object, LAST_APPLIED).is_some_and(|last| !last.is_empty());
     if writer.manager != KUBECTL || !known {

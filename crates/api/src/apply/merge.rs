@@ -1,6 +1,6 @@
-//! Merges an applied configuration into the live object, by the type facts.
+//! Merges an applied configuration into the live object according to its schema.
 //!
-//! Main function: [`merge`]. Spec: <https://kubernetes.io/docs/reference/using-api/server-side-apply/#merge-strategy>.
+//! See <https://kubernetes.io/docs/reference/using-api/server-side-apply/#merge-strategy>.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,7 +12,7 @@ use crate::{
     schema::{Kind, Node},
 };
 
-/// Both together; what the configuration says wins. `None` only of nothing and nothing.
+/// Merges two values; the configuration wins. Returns `None` only if both are absent.
 pub(super) fn merge(live: Option<&Value>, config: Option<&Value>, node: Node) -> Option<Value> {
     match (node.kind, live, config) {
         (_, None, other) | (_, other, None) => other.cloned(),
@@ -34,7 +34,8 @@ fn merge_maps(live: &Map<String, Value>, config: &Map<String, Value>, node: Node
     merged.collect()
 }
 
-/// Items in the configuration's order, the others where they stand among them. Each turn takes one item.
+/// Orders items as in the configuration and keeps live-only items in their relative positions. Each iteration consumes
+/// one item.
 fn merge_lists(live: &[Value], config: &[Value], node: Node) -> Vec<Value> {
     let name = |(index, item): (usize, &Value)| element(item, index, node);
     let left: Vec<String> = live.iter().enumerate().map(name).collect();
@@ -78,7 +79,7 @@ fn single<'a>(items: &BTreeMap<String, Vec<&'a Value>>, element: &str) -> Option
     items.get(element).and_then(|items| items.first()).copied()
 }
 
-/// The path of the first list item that a configuration names twice. The path is built only if there is such an item.
+/// Returns the path of the first duplicate list item in a configuration. The path is built only if there is one.
 pub(super) fn find_duplicate(config: &Value, node: Node) -> Option<String> {
     if !is_granular(node) {
         return None;

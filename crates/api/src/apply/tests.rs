@@ -1,4 +1,4 @@
-//! What kubectl's users see of apply: ownership, conflicts, pruning.
+//! Tests of server-side apply: ownership, conflicts and pruning.
 
 use proptest::prelude::*;
 
@@ -31,7 +31,7 @@ fn creates_and_owns() {
 }
 
 #[test]
-fn what_is_no_longer_stated_goes_unless_another_owns_it() {
+fn prunes_omitted_fields_without_other_owner() {
     let made = applied(None, &json!({"k": "v", "l": "w", "m": "x"}), "a", false).unwrap();
     let both = applied(Some(&made), &json!({"l": "w"}), "b", false).unwrap();
     let less = applied(Some(&both), &json!({"m": "x"}), "a", false).unwrap();
@@ -41,7 +41,7 @@ fn what_is_no_longer_stated_goes_unless_another_owns_it() {
 }
 
 #[test]
-fn fields_of_others_are_conflicts_unless_forced() {
+fn conflicts_unless_forced() {
     let mut live = config_map(&json!({"k": "v"}));
     managed::update(None, &mut live, ty("ConfigMap"), &by("editor"));
     let refused = applied(Some(&live), &json!({"k": "other"}), "a", false).unwrap_err();
@@ -54,7 +54,7 @@ fn fields_of_others_are_conflicts_unless_forced() {
     assert!(!forced["metadata"]["managedFields"].to_string().contains(
         r#""manager":"editor","operation":"Update","time":"2026-01-01T00:00:00Z","fieldsV1":{"f:data":{".":{},"f:k""#
     ));
-    assert!(applied(Some(&live), &json!({"k": "v"}), "a", false).is_ok(), "the same value is shared, not contested");
+    assert!(applied(Some(&live), &json!({"k": "v"}), "a", false).is_ok(), "applying the same value shares ownership");
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn several_conflicts_are_listed_by_manager() {
 
 const LAST: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// As `kubectl apply` makes it by itself.
+/// Builds an object as client-side `kubectl apply` would.
 fn client_side(data: &Value) -> Value {
     let mut live = config_map(data);
     live["metadata"]["annotations"] = json!({ LAST: config_map(data).to_string() });
@@ -75,7 +75,7 @@ fn client_side(data: &Value) -> Value {
 }
 
 #[test]
-fn what_kubectl_applied_by_itself_is_no_conflict_for_it() {
+fn client_side_fields_do_not_conflict_with_kubectl() {
     let live = client_side(&json!({"k": "v", "l": "w"}));
     let new = json!({"k": "new"});
     assert_eq!(applied(Some(&live), &new, "other", false).unwrap_err().code, 409);
@@ -89,7 +89,7 @@ fn what_kubectl_applied_by_itself_is_no_conflict_for_it() {
 }
 
 #[test]
-fn what_another_has_changed_since_stays_a_conflict() {
+fn fields_changed_since_client_side_apply_conflict() {
     let mut live = client_side(&json!({"k": "v", "l": "w"}));
     let before = live.clone();
     live["data"]["k"] = "edited".into();
@@ -124,7 +124,7 @@ fn lists_merge_item_by_item() {
 }
 
 #[test]
-fn unstated_items_keep_what_others_wrote() {
+fn omitted_items_keep_fields_of_other_managers() {
     let mut live = pod(&json!([{"name": "a", "image": "1"}]));
     managed::update(None, &mut live, ty("Pod"), &by("editor"));
     let config = json!({"metadata": {"name": "p", "labels": {"x": "y"}}});
@@ -136,7 +136,7 @@ fn unstated_items_keep_what_others_wrote() {
 }
 
 #[test]
-fn a_configuration_says_nothing_about_managed_fields() {
+fn rejects_managed_fields_in_configuration() {
     let mut config = config_map(&json!({}));
     config["metadata"]["managedFields"] = json!([{"manager": "a"}]);
     let refused = apply(None, &config, ty("ConfigMap"), &by("a"), true).unwrap_err();
@@ -145,7 +145,7 @@ fn a_configuration_says_nothing_about_managed_fields() {
 
 proptest! {
     #[test]
-    fn applying_twice_is_applying_once(
+    fn apply_is_idempotent(
         live in prop::collection::btree_map("[a-d]", "[x-z]", 0..4),
         config in prop::collection::btree_map("[a-d]", "[x-z]", 0..4),
         ports in prop::collection::btree_set(1..5, 0..4),

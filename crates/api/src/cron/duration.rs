@@ -1,6 +1,6 @@
-//! Durations as Go writes them: `1h30m`. Main function: [`parse`]. Spec: <https://pkg.go.dev/time#ParseDuration>.
+//! Parses Go durations such as `1h30m`. See <https://pkg.go.dev/time#ParseDuration>.
 
-/// Units and their nanoseconds.
+/// Nanoseconds per unit.
 const UNITS: &[(&str, i128)] = &[
     ("ns", 1),
     ("us", 1_000),
@@ -14,13 +14,13 @@ const UNITS: &[(&str, i128)] = &[
 
 const SECOND: i128 = 1_000_000_000;
 
-/// Digits of a fraction that count: below them are no nanoseconds.
+/// Significant fractional digits. Further digits are below one nanosecond.
 const FRACTION: usize = 18;
 
-/// Whole seconds of a duration.
+/// Parses a duration into whole seconds.
 ///
 /// # Errors
-/// It is none, in Go's words.
+/// Fails with Go's message if the duration is invalid.
 pub fn parse(text: &str) -> Result<i64, String> {
     let quoted = crate::gotext::quote(text);
     let invalid = || format!("time: invalid duration {quoted}");
@@ -64,7 +64,7 @@ fn digits(text: &str) -> (&str, &str) {
     text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()))
 }
 
-/// Nanoseconds; `None` where they are too many.
+/// Converts to nanoseconds. Returns `None` on overflow.
 fn amount(whole: &str, fraction: &str, unit: i128) -> Option<i128> {
     let fraction = &fraction[..fraction.len().min(FRACTION)];
     let number = |text: &str| if text.is_empty() { Some(0) } else { text.parse::<i64>().ok().map(i128::from) };

@@ -1,6 +1,6 @@
-//! One field of a schedule: a set of numbers. Main type: [`Field`].
+//! One field of a cron schedule, parsed into a set of numbers.
 
-/// What a field may hold.
+/// The valid range and value names of a field.
 #[derive(Debug)]
 pub(super) struct Bounds {
     min: u64,
@@ -18,35 +18,35 @@ pub(super) const MONTH: Bounds = Bounds {
 };
 pub(super) const WEEKDAY: Bounds = Bounds { min: 0, max: 6, names: &["sun", "mon", "tue", "wed", "thu", "fri", "sat"] };
 
-/// Bit of a set that stands for `*`; no number is as high.
+/// The bit that marks `*`. It is above every valid value.
 const STAR: u64 = 1 << 63;
 
-/// Numbers as bits.
+/// A bit set of matching values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Field(u64);
 
 impl Field {
-    /// Reads ranges between commas.
+    /// Parses a comma-separated list of ranges.
     ///
     /// # Errors
-    /// What is wrong with which.
+    /// Fails with a message that names the invalid range.
     pub(super) fn parse(text: &str, bounds: &Bounds) -> Result<Self, String> {
         let ranges = text.split(',').filter(|range| !range.is_empty());
         ranges.map(|range| bits(range, bounds)).try_fold(0, |all, one| Ok(all | one?)).map(Self)
     }
 
-    /// Whether a number is let pass.
+    /// Returns whether the field matches a number.
     pub(super) fn has(self, number: i8) -> bool {
         u32::try_from(number).is_ok_and(|number| self.0 & (1 << number) != 0)
     }
 
-    /// Whether it says nothing.
+    /// Returns whether the field is unrestricted (`*`).
     pub(super) fn is_star(self) -> bool {
         self.0 & STAR != 0
     }
 }
 
-/// `*`, a number or a range, and perhaps a step.
+/// Parses `*`, a number or a range, with an optional step.
 fn bits(text: &str, bounds: &Bounds) -> Result<u64, String> {
     let parts: Vec<&str> = text.split('/').collect();
     let ends: Vec<&str> = parts[0].split('-').collect();
@@ -65,7 +65,7 @@ fn bits(text: &str, bounds: &Bounds) -> Result<u64, String> {
         [_, step] => number(step)?,
         _ => return Err(format!("too many slashes: {text}")),
     };
-    // A number with a step begins a range that ends with the last one there is.
+    // `N/step` means `N-max/step`.
     if parts.len() == 2 && ends.len() == 1 {
         end = bounds.max;
     }

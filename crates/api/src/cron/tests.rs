@@ -1,4 +1,4 @@
-//! Schedules as tables: what is read, what is refused in which words, and when they come next.
+//! Table tests for schedule parsing, error messages and next times.
 
 use super::*;
 
@@ -7,7 +7,7 @@ fn at(time: &str) -> Timestamp {
 }
 
 #[test]
-fn what_is_no_schedule_is_refused_in_the_words_of_upstream() {
+fn rejects_invalid_schedules_with_upstream_messages() {
     let check = |text: &str, expect: &str| {
         let told = Schedule::parse(text, &TimeZone::UTC).map_err(|error| error.to_string());
         assert_eq!(told.err().as_deref(), Some(expect), "{text}");
@@ -35,7 +35,7 @@ fn what_is_no_schedule_is_refused_in_the_words_of_upstream() {
 }
 
 #[test]
-fn times_come_next_as_fields_say() {
+fn computes_next_time() {
     let check = |text: &str, after: &str, expect: &str| {
         let schedule = Schedule::parse(text, &TimeZone::UTC).expect(text);
         assert_eq!(schedule.next(at(after)), Some(at(expect)), "{text} after {after}");
@@ -47,10 +47,10 @@ fn times_come_next_as_fields_say() {
     check("30 6-16/4 * * 1-5", "2026-01-02T14:30:00Z", "2026-01-05T06:30:00Z");
     check("0 0 * feb MON,thu", "2026-01-01T00:00:00Z", "2026-02-02T00:00:00Z");
     check("0 0 29 2 ?", "2026-01-01T00:00:00Z", "2028-02-29T00:00:00Z");
-    // Either of the two, where both are given.
+    // If both day and weekday are restricted, either may match.
     check("0 0 13 * fri", "2026-01-03T00:00:00Z", "2026-01-09T00:00:00Z");
     check("0 0 13 * fri", "2026-01-09T00:00:00Z", "2026-01-13T00:00:00Z");
-    // Both, where one has a star; a star with a step says something.
+    // If one is a star, both must match. A star with a step counts as restricted.
     check("0 0 */2 * fri", "2026-01-01T00:00:00Z", "2026-01-02T00:00:00Z");
     check("@yearly", "2026-01-01T00:00:00Z", "2027-01-01T00:00:00Z");
     check("@monthly", "2026-01-31T00:00:00Z", "2026-02-01T00:00:00Z");
@@ -61,35 +61,35 @@ fn times_come_next_as_fields_say() {
     check("@every 1.5s", "2026-01-01T00:00:00Z", "2026-01-01T00:00:01Z");
     check("@every 10ms", "2026-01-01T00:00:00Z", "2026-01-01T00:00:01Z");
     check("TZ=Europe/Berlin 0 6 * * *", "2026-01-01T00:00:00Z", "2026-01-01T05:00:00Z");
-    let never = Schedule::parse("59 23 31 2 *", &TimeZone::UTC).expect("fields that are sound");
+    let never = Schedule::parse("59 23 31 2 *", &TimeZone::UTC).expect("valid fields");
     assert_eq!(never.next(at("2026-01-01T00:00:00Z")), None);
 }
 
 #[test]
-fn clocks_that_change_skip_times_and_repeat_them() {
+fn handles_daylight_saving_changes() {
     let check = |text: &str, name: &str, after: &str, expect: &str| {
         let schedule = Schedule::parse(text, &zone(name).expect(name)).expect(text);
         assert_eq!(schedule.next(at(after)), Some(at(expect)), "{text} in {name} after {after}");
     };
     let york = "America/New_York";
-    // 8 March 2026: 02:00 is 03:00. What is skipped waits for the next day.
+    // 8 March 2026: 02:00 becomes 03:00. A skipped time next fires on the following day.
     check("30 2 * * *", york, "2026-03-08T05:00:00Z", "2026-03-09T06:30:00Z");
     check("0 * * * *", york, "2026-03-08T06:00:00Z", "2026-03-08T07:00:00Z");
     check("0 3 * * *", york, "2026-03-08T05:00:00Z", "2026-03-08T07:00:00Z");
-    // 1 November 2026: 01:00 comes twice.
+    // 1 November 2026: 01:00 occurs twice.
     check("30 1 * * *", york, "2026-11-01T04:00:00Z", "2026-11-01T05:30:00Z");
     check("30 1 * * *", york, "2026-11-01T05:30:00Z", "2026-11-01T06:30:00Z");
     check("30 1 * * *", york, "2026-11-01T06:30:00Z", "2026-11-02T06:30:00Z");
-    // Before and after the change, the same hour of the clock is another of UTC.
+    // The same local hour maps to different UTC hours before and after the change.
     check("0 12 * * *", york, "2026-03-07T12:00:00Z", "2026-03-07T17:00:00Z");
     check("0 12 * * *", york, "2026-03-08T12:00:00Z", "2026-03-08T16:00:00Z");
-    // A day that begins at one o'clock.
+    // A day that starts at 01:00.
     check("30 1 * * *", "Africa/Cairo", "2026-04-23T20:00:00Z", "2026-04-23T22:30:00Z");
     check("30 0 * * *", "Africa/Cairo", "2026-04-23T20:00:00Z", "2026-04-24T21:30:00Z");
 }
 
 #[test]
-fn zones_are_known_by_their_exact_names() {
+fn zone_names_are_case_sensitive() {
     for (name, known) in [("Europe/Berlin", true), ("UTC", true), ("europe/berlin", false), ("Mars/Base", false)] {
         assert_eq!(zone(name).is_some(), known, "{name}");
     }

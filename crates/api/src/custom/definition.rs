@@ -1,5 +1,6 @@
-//! What a CustomResourceDefinition may say, and what is read of it in several places. Main function: `check`.
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/extend-resources/custom-resource-definition-v1/>.
+//! Validation of CustomResourceDefinitions.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/extend-resources/custom-resource-definition-v1/>.
 
 use std::collections::BTreeSet;
 
@@ -12,15 +13,15 @@ use crate::{condition, meta, names};
 
 mod version;
 
-/// Holds a definition back until its objects are gone.
+/// The finalizer that blocks deletion of a CRD until its custom resources are deleted.
 pub const FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
 
-/// On definitions in groups of Kubernetes itself: who agreed to them.
+/// The approval annotation that CRDs in Kubernetes' own groups require.
 const APPROVAL: &str = "api-approved.kubernetes.io";
 
 const SPEC: Path<'static> = Path::new("spec");
 
-/// Checks a definition by itself.
+/// Validates a CRD.
 pub(crate) fn check(definition: &Value, errors: &mut Errors) {
     let (group, plural) = (text(definition, "/spec/group"), text(definition, "/spec/names/plural"));
     if meta::name(definition) != format!("{plural}.{group}") {
@@ -109,7 +110,7 @@ fn check_versions(definition: &Value, errors: &mut Errors) {
     }
 }
 
-/// How one version becomes another.
+/// Validates `spec.conversion`.
 fn check_conversion(conversion: &Value, errors: &mut Errors) {
     let path = SPEC.child("conversion");
     let (strategy, allowed) = (text(conversion, "/strategy"), ["None", "Webhook"]);
@@ -136,7 +137,7 @@ fn check_conversion(conversion: &Value, errors: &mut Errors) {
     }
 }
 
-/// What cannot be changed once objects may be there.
+/// Rejects changes to immutable fields. Scope and kind become immutable once the CRD is established.
 pub(crate) fn check_update(new: &Value, old: &Value, errors: &mut Errors) {
     const WHY: &str = "field is immutable";
     let established = condition::holds(old, "Established");

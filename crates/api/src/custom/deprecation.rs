@@ -1,4 +1,6 @@
-//! What clients of a version that is to go are told. Main function: [`warning`]. Spec:
+//! Warnings for deprecated CRD versions.
+//!
+//! See
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definition-versioning/#version-deprecation>.
 
 use serde_json::Value;
@@ -8,7 +10,8 @@ use crate::{
     kinds::read::{is_true, items, text},
 };
 
-/// The definition's own words, or which version to use instead: the first one after this that stays.
+/// Returns the CRD's `deprecationWarning`, or a default that names the highest-priority newer version that is served
+/// and not deprecated.
 pub(super) fn warning(definition: &Value, version: &Value) -> Option<String> {
     if !is_true(version, "/deprecated") {
         return None;
@@ -33,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_of_old_versions_are_told_of_the_newest() {
+    fn warning_suggests_newest_version() {
         let version = |name: &str, deprecated: bool| json!({ "name": name, "served": true, "deprecated": deprecated });
         let versions =
             [version("v1alpha1", true), version("v1beta1", false), version("v1", false), version("v2", true)];

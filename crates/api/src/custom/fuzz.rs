@@ -1,10 +1,10 @@
-//! What fuzzers reach.
+//! Entry points for fuzz targets.
 
 use serde_json::json;
 
 use super::path::JsonPath;
 
-/// Reads a path, and takes it through an object.
+/// Parses a JSONPath and evaluates it against a sample object.
 pub fn json_path(text: &str) {
     let object = json!({ "spec": { "size": 3 }, "status": { "conditions": [{ "type": "Ready", "status": "True" }] }, "a": { "b.c": [{ "d": [1] }] } });
     for shown in ["string", "integer", "date"] {

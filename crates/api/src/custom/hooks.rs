@@ -1,4 +1,4 @@
-//! What custom kinds do on the way in, beside their schema. Main function: [`of`].
+//! Create and update hooks of custom resources: generation tracking and the status subresource.
 
 use serde_json::Value;
 
@@ -7,7 +7,7 @@ use crate::kinds::read::carry_over;
 use crate::kinds::{Hooks, STATUS_VERBS, Subresource};
 use crate::meta;
 
-/// Whoever has a part `status` says it there only.
+/// Returns the hooks for a custom kind. With a status subresource, writes to the main resource cannot change `status`.
 pub(super) fn of(custom: &'static Custom, has_status: bool) -> Hooks {
     let own = Hooks { custom: Some(custom), unconditional_update: false, ..Hooks::NONE };
     match has_status {
@@ -28,7 +28,7 @@ fn kept_status(new: &mut Value, old: &Value) {
     changed(new, old);
 }
 
-/// Whatever is not metadata counts as a new generation.
+/// Increments the generation if anything outside `metadata` changed.
 pub(super) fn changed(new: &mut Value, old: &Value) {
     let said = |object: &Value| {
         let fields = object.as_object().into_iter().flatten();
@@ -42,7 +42,7 @@ pub(super) fn changed(new: &mut Value, old: &Value) {
     }
 }
 
-/// The part `status`: nothing else changes through it.
+/// Returns the `status` subresource, which can change only `status`.
 pub(super) fn status(kind: &'static str, type_name: &'static str) -> Subresource {
     Subresource {
         name: "status",

@@ -1,6 +1,7 @@
-//! The part of JSONPath that printer columns are written in. Main type: [`JsonPath`].
-//! Spec: <https://kubernetes.io/docs/reference/kubectl/jsonpath/>; leaves out ranges, unions and regular expressions, which
-//! definitions may not use either.
+//! The subset of JSONPath used by printer columns.
+//!
+//! Ranges, unions and regular expressions are not supported; CRDs may not use them. See
+//! <https://kubernetes.io/docs/reference/kubectl/jsonpath/>.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -8,7 +9,7 @@ use serde_json::Value;
 use crate::kinds::columns::age;
 use crate::kinds::read::plain;
 
-/// A path from the top of an object.
+/// A parsed path from the root of an object.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct JsonPath(Vec<Step>);
 
@@ -16,15 +17,15 @@ pub(super) struct JsonPath(Vec<Step>);
 enum Step {
     Field(String),
     Item(usize),
-    /// Counted from the end.
+    /// An index counted from the end.
     Last(usize),
     All,
-    /// Items of which a field, named by a path, has this value: `[?(@.type=="Ready")]`.
+    /// An equality filter such as `[?(@.type=="Ready")]`.
     Where(JsonPath, String),
 }
 
 impl JsonPath {
-    /// Reads a path; one that cannot be read leads nowhere.
+    /// Parses a path. An invalid path matches nothing.
     pub(super) fn read(text: &str) -> Self {
         steps(text.trim()).map(Self).unwrap_or_else(|| Self(vec![Step::Field(String::new()), Step::All]))
     }
@@ -37,7 +38,7 @@ impl JsonPath {
         found
     }
 
-    /// What a Table shows of it.
+    /// Evaluates the path and formats the result as a Table cell of the given column type.
     pub(super) fn cell(&self, object: &Value, shown: &str, now: Timestamp) -> Value {
         let found = self.all(object);
         let Some(first) = found.first().filter(|value| !value.is_null()) else { return Value::Null };
@@ -88,7 +89,7 @@ fn steps(mut rest: &str) -> Option<Vec<Step>> {
             continue;
         }
         rest = rest.strip_prefix('.')?;
-        // A dot in a name is written `\.`.
+        // A dot inside a name is escaped as `\.`.
         let mut name = String::new();
         let mut letters = rest.char_indices().peekable();
         let mut end = rest.len();
@@ -112,7 +113,7 @@ fn steps(mut rest: &str) -> Option<Vec<Step>> {
     Some(steps)
 }
 
-/// Where the bracket that is open ends; quotes may hold others.
+/// Returns the position of the matching `]`, ignoring brackets in quotes.
 fn closing(text: &str) -> Option<usize> {
     let (mut quote, mut depth) = (None, 0);
     for (at, letter) in text.char_indices() {
@@ -156,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_show_what_their_paths_lead_to() {
+    fn evaluates_column_paths() {
         let object = json!({
             "metadata": { "labels": { "a.b/c": "x" } },
             "spec": { "size": 3, "hosts": ["one", "two"], "on": true },

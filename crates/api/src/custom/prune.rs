@@ -1,5 +1,6 @@
-//! What becomes of an object on its way in: fields that its schema does not know go, defaults come.
-//! Main functions: [`whole`], [`default`]. Spec:
+//! Pruning and defaulting of custom resources.
+//!
+//! See
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#field-pruning>.
 
 use serde_json::{Map, Value};
@@ -8,17 +9,17 @@ use super::{OBJECT_META, schema::Schema};
 use crate::facts;
 use crate::strict::{COMPLAINTS_MAX, DecodeError, conform_within, unknown};
 
-/// What every whole object has.
+/// Fields that every resource has, whether or not the schema lists them.
 const IMPLIED: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
 /// Bytes of JSON that defaults may add to one object. A default is copied into every item of a list, also of a list that is
 /// itself a default, so a small schema could otherwise fill the memory. Validation rejects an object that was cut short.
 pub(super) const DEFAULTS_MAX: usize = 3 << 19;
 
-/// Drops what the schema does not know; returns `unknown field "x"` for each.
+/// Prunes unknown fields from a resource and returns an `unknown field "x"` warning for each.
 ///
 /// # Errors
-/// No object, or metadata of a wrong type.
+/// Fails if the value is not an object or its metadata has the wrong type.
 pub(super) fn whole(object: &mut Value, schema: &Schema) -> Result<Vec<String>, DecodeError> {
     let Value::Object(fields) = object else {
         return Err(DecodeError::Type(
@@ -64,7 +65,7 @@ impl Pruning {
         outcome
     }
 
-    /// Whether a field stays.
+    /// Prunes inside a field and returns whether to keep the field.
     fn field(&mut self, name: &str, value: &mut Value, owner: &Schema, is_whole: bool) -> Result<bool, DecodeError> {
         let implied = is_whole && IMPLIED.contains(&name);
         let known = owner.of(name);
@@ -87,8 +88,10 @@ impl Pruning {
     }
 }
 
-/// Sets declared defaults where nothing is, also in what a default brings. A null that may not be one counts as nothing.
-/// Doing it again changes nothing. Returns the bytes that were added, and stops once they reach [`DEFAULTS_MAX`].
+/// Applies schema defaults recursively, including inside defaulted values. A null in a non-nullable field counts as
+/// absent. Idempotent.
+///
+/// Returns the number of bytes added, and stops once it reaches [`DEFAULTS_MAX`].
 pub(super) fn default(value: &mut Value, schema: &Schema) -> usize {
     let mut added = 0;
     add_defaults(value, schema, &mut added);

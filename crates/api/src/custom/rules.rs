@@ -1,7 +1,7 @@
-//! `x-kubernetes-validations`: rules in CEL on a value, and on what it was before. Main function: [`check`].
-//! Spec: <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#validation-rules>.
+//! Evaluates the CEL rules in `x-kubernetes-validations`.
 //!
-//! Rules are asked once the value is otherwise sound; of a value that is as it was only those about changes.
+//! Rules run only if the object has no blocking schema errors. For an unchanged value, only transition rules run. See
+//! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#validation-rules>.
 
 use rules::{Datum, Seen, Steps, names::escaped};
 use serde_json::Value;
@@ -18,13 +18,13 @@ const STEPS: i64 = 10_000_000;
 const OVER_BUDGET: &str =
     "validation failed due to running out of cost budget, no further validation rules will be run";
 
-/// What is said where something else is wrong.
+/// The error reported when blocking errors prevent rule evaluation.
 const NOT_CHECKED: &str = "some validation rules were not checked because the object was invalid; correct the existing errors to complete validation";
 
-/// Faults after which a rule might meet what it was not written for.
+/// Error kinds that skip rule evaluation, because rules assume a value that matches the schema.
 const BLOCKING: &[Kind] = &[Kind::NotSupported, Kind::Required, Kind::TooLong, Kind::TooMany, Kind::TypeInvalid];
 
-/// Asks all rules about an object that is to be stored; `old` is what is there.
+/// Evaluates all rules for an object that is about to be stored. `old` is the stored object.
 pub(super) fn check(object: &Value, old: Option<&Value>, schema: &Schema, errors: &mut Errors) {
     if !schema.has_rules {
         return;
@@ -95,7 +95,7 @@ fn walk(
     }
 }
 
-/// A value as rules see it, by what its schema says it is: those of its fields that they look at.
+/// Converts JSON to a CEL value according to its schema. Only the fields that the rules read are converted.
 fn datum(value: &Value, schema: &Schema, is_whole: bool, seen: &Seen, steps: &Steps) -> Datum {
     // A value is converted once for each enclosing schema that has rules.
     let cost = value.as_str().map_or(0, |text| text.len() / 64) + value.as_object().map_or(0, |fields| fields.len());
@@ -130,7 +130,7 @@ fn datum(value: &Value, schema: &Schema, is_whole: bool, seen: &Seen, steps: &St
         }
         Value::Object(fields) => {
             let (free, is_map) = (Schema::default(), schema.additional.is_some() && schema.properties.is_empty());
-            // A field that is null counts as absent.
+            // A null field counts as absent.
             let present = fields.iter().filter(|(_, value)| is_map || !value.is_null());
             let entries = present.filter_map(|(name, value)| {
                 let name_in_rules = if is_map { name.clone() } else { escaped(name) };
@@ -146,7 +146,7 @@ fn datum(value: &Value, schema: &Schema, is_whole: bool, seen: &Seen, steps: &St
     }
 }
 
-/// Of its metadata an object's rules see the name only.
+/// Converts `metadata`, of which rules can see only `name` and `generateName`.
 fn names_of(metadata: &Value) -> Datum {
     let known = ["name", "generateName"].into_iter().filter_map(|field| {
         let name = metadata.get(field).and_then(Value::as_str)?;
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_judge_a_value_and_what_it_was() {
+    fn evaluates_value_and_transition_rules() {
         let schema = json!({ "type": "object", "properties": { "spec": {
             "type": "object",
             "x-kubernetes-validations": [
@@ -195,11 +195,11 @@ mod tests {
         let mut late = object(1, 2, "y");
         late["spec"]["from"] = "2027-01-01T00:00:00Z".into();
         assert_eq!(told(&schema, &late, None).len(), 1);
-        assert!(told(&schema, &late, Some(&late)).is_empty(), "what is as it was is let be");
+        assert!(told(&schema, &late, Some(&late)).is_empty(), "an unchanged value is not revalidated");
     }
 
     #[test]
-    fn rules_see_objects_as_upstream_does() {
+    fn converts_objects_as_upstream_does() {
         let set = json!({ "type": "array", "x-kubernetes-list-type": "set", "items": { "type": "integer" } });
         let text = json!({ "type": "string", "nullable": true });
         let rules = [
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rules_of_an_object_share_a_budget() {
+    fn rules_of_an_object_share_a_budget() {
         let item =
             json!({ "type": "string", "x-kubernetes-validations": [{ "rule": "self.replace('a', self) != ''" }] });
         let schema = json!({ "type": "object", "properties": { "all": { "type": "array", "items": item } } });

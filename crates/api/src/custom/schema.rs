@@ -1,7 +1,7 @@
-//! A structural schema, as objects are read and checked by it. Main type: [`Schema`].
-//! Spec: <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#specifying-a-structural-schema>.
+//! The compiled form of a CRD's structural schema, used for pruning, defaulting and validation.
 //!
-//! Reading never fails: what a definition may say is checked when it is written ([`super::structural`]).
+//! Compiling never fails, because [`super::structural`] validates a schema when its CRD is written. See
+//! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#specifying-a-structural-schema>.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -14,7 +14,7 @@ use crate::bounds;
 use crate::facts::ListKind;
 use crate::kinds::read::{is_true, items, text};
 
-/// Words of schemas that [`Rules`] are read from.
+/// The schema keywords that [`Constraints`] holds.
 const RULES: &[&str] = &[
     "required",
     "enum",
@@ -35,18 +35,18 @@ const RULES: &[&str] = &[
     "not",
 ];
 
-/// What is known of a value.
+/// The schema of one value.
 #[derive(Debug, Default)]
 pub(super) struct Schema {
     pub(super) is: Is,
     pub(super) nullable: bool,
-    /// Fields that nothing is said of stay.
+    /// `x-kubernetes-preserve-unknown-fields`.
     pub(super) preserve: bool,
-    /// It is a whole object, with metadata of its own.
+    /// `x-kubernetes-embedded-resource`: the value is a resource with its own metadata.
     pub(super) embedded: bool,
     /// Sorted by name.
     pub(super) properties: Box<[(&'static str, Schema)]>,
-    /// What free keys hold.
+    /// `additionalProperties`.
     pub(super) additional: Option<Box<Schema>>,
     pub(super) items: Option<Box<Schema>>,
     pub(super) default: Option<Box<Value>>,
@@ -55,13 +55,13 @@ pub(super) struct Schema {
     pub(super) list: ListKind,
     pub(super) atomic: bool,
     pub(super) validations: Option<Box<Validations>>,
-    /// Whether there are any, here or below.
+    /// Whether this schema or a nested one has CEL rules.
     pub(super) has_rules: bool,
-    /// Most fields have none.
+    /// Boxed because most fields have none.
     rules: Option<Box<Rules>>,
 }
 
-/// Which JSON it is.
+/// The JSON type that a schema requires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Is {
     #[default]
@@ -75,16 +75,16 @@ pub(super) enum Is {
     IntOrString,
 }
 
-/// What a value of the right type has to be besides.
+/// Constraints on a value beyond its type.
 #[derive(Debug, Default)]
 pub(super) struct Rules {
     pub(super) required: Vec<String>,
     pub(super) allowed: Vec<Value>,
-    /// A bound, and whether it is itself outside.
+    /// The bound and whether it is exclusive.
     pub(super) least: Option<(f64, bool)>,
     pub(super) most: Option<(f64, bool)>,
     pub(super) multiple_of: Option<f64>,
-    /// Of characters, items or fields.
+    /// In characters, items or properties.
     pub(super) shortest: Option<usize>,
     pub(super) longest: Option<usize>,
     /// Compiled on use, through a bounded cache: a definition can have thousands.
@@ -99,12 +99,12 @@ pub(super) struct Rules {
 }
 
 impl Schema {
-    /// What is said of a field or key of an object.
+    /// Returns the schema of a property, falling back to `additionalProperties`.
     pub(super) fn of(&self, name: &str) -> Option<&Self> {
         self.property(name).or(self.additional.as_deref())
     }
 
-    /// What is said of a field by its name.
+    /// Returns the schema of a declared property.
     pub(super) fn property(&self, name: &str) -> Option<&Self> {
         let found = self.properties.binary_search_by(|(known, _)| (*known).cmp(name));
         found.ok().map(|at| &self.properties[at].1)
@@ -124,7 +124,7 @@ impl Schema {
             nullable: is_true(written, "/nullable"),
             preserve: is_true(written, "/x-kubernetes-preserve-unknown-fields"),
             embedded: is_true(written, "/x-kubernetes-embedded-resource"),
-            // As maps of JSON are sorted, so is this.
+            // Sorted, because JSON maps iterate in key order.
             properties: properties.map(|(name, one)| (keep(name), Self::read(one))).collect(),
             additional: boxed("additionalProperties")
                 .or_else(|| free.then(|| Box::new(Self { preserve: true, ..Self::default() }))),
@@ -164,7 +164,7 @@ impl Is {
         }
     }
 
-    /// As messages name it.
+    /// Returns the type name used in error messages.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Anything => "any",

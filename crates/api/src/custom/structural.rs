@@ -1,4 +1,6 @@
-//! Whether a schema is one that objects can be pruned and defaulted by. Main function: [`check`]. Spec:
+//! Checks that a CRD schema is structural, which pruning and defaulting require.
+//!
+//! See
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#specifying-a-structural-schema>.
 
 use std::collections::BTreeSet;
@@ -11,7 +13,7 @@ use super::{prune, validation, values};
 use crate::field::{Errors, Path};
 use crate::kinds::read::{is_true, text};
 
-/// Where in a schema another one stands.
+/// The position of a schema within its parent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Level {
     Root,
@@ -19,7 +21,7 @@ enum Level {
     Field,
 }
 
-/// Fields of JSON schemas that OpenAPI or Kubernetes leaves out.
+/// JSON Schema keywords that OpenAPI or Kubernetes does not support.
 const UNSUPPORTED: &[&str] = &[
     "$ref",
     "additionalItems",
@@ -34,7 +36,7 @@ const UNSUPPORTED: &[&str] = &[
     "xml",
 ];
 
-/// What may not stand beneath `allOf`, `anyOf`, `oneOf` and `not`, and what it must be.
+/// Keywords forbidden under `allOf`, `anyOf`, `oneOf` and `not`, with their error messages.
 const NOT_NESTED: &[(&str, &str)] = &[
     ("type", "must be empty to be structural"),
     ("additionalProperties", "must be undefined to be structural"),
@@ -55,7 +57,7 @@ pub(super) fn check(schema: &Value, at: &Path<'_>, steps: &Steps, errors: &mut E
     level(schema, Level::Root, at, errors);
     defaults(schema, None, at, steps, errors);
     if errors.0.len() == before {
-        // Only of a schema that makes sense do rules know the types.
+        // CEL rules can be type-checked only against a valid schema.
         validation::text::check(schema, at, errors);
     }
 }
@@ -104,7 +106,7 @@ fn pattern(schema: &Value, at: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// Each value has a type, and whole objects are objects.
+/// Checks that a schema has a type, and that the root and embedded resources are objects.
 fn typed(schema: &Value, place: Level, at: &Path<'_>, errors: &mut Errors) {
     let (kind, flag) = (text(schema, "/type"), |name: &str| schema.get(name) == Some(&Value::Bool(true)));
     let (free, either) = (flag("x-kubernetes-preserve-unknown-fields"), flag("x-kubernetes-int-or-string"));
@@ -156,7 +158,7 @@ fn typed(schema: &Value, place: Level, at: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// How a list merges.
+/// Checks `x-kubernetes-list-type` and `x-kubernetes-list-map-keys`.
 fn lists(schema: &Value, at: &Path<'_>, errors: &mut Errors) {
     let (list, keys) = (text(schema, "/x-kubernetes-list-type"), schema.get("x-kubernetes-list-map-keys"));
     let keys: Vec<&str> = keys.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str).collect();
@@ -207,7 +209,8 @@ fn lists(schema: &Value, at: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// What is combined may restrict values, and name only fields that are described outside of it.
+/// Checks the schemas under `allOf`, `anyOf`, `oneOf` and `not`. They may only constrain values, and only mention
+/// fields declared outside them.
 fn nested_all(schema: &Value, outside: &Value, at: &Path<'_>, errors: &mut Errors) {
     for junctor in ["allOf", "anyOf", "oneOf"] {
         let all = schema.get(junctor).and_then(Value::as_array).into_iter().flatten();
@@ -223,7 +226,7 @@ fn nested_all(schema: &Value, outside: &Value, at: &Path<'_>, errors: &mut Error
     }
 }
 
-/// The one way to write both types in full: `anyOf: [{type: integer}, {type: string}]`.
+/// Recognizes the one allowed spelling of int-or-string: `anyOf: [{type: integer}, {type: string}]`.
 fn is_int_or_string(schema: &Value, outside: &Value) -> bool {
     let types = [serde_json::json!({ "type": "integer" }), serde_json::json!({ "type": "string" })];
     is_true(outside, "/x-kubernetes-int-or-string") && schema["anyOf"] == Value::from(types.to_vec())

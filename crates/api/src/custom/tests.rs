@@ -1,11 +1,11 @@
-//! From a definition to its kinds, and what they do with objects.
+//! Tests of compiling CRDs into kinds, and of how those kinds process objects.
 
 use serde_json::json;
 
 use super::*;
 use crate::kinds::custom_resource_definition::CUSTOM_RESOURCE_DEFINITION;
 
-/// A definition with one version of this schema, its names accepted.
+/// Builds an established CRD with one version that has this schema.
 fn definition(schema: &Value) -> Value {
     let names = json!({
         "plural": "crontabs", "singular": "crontab", "kind": "CronTab", "listKind": "CronTabList", "shortNames": ["ct"],
@@ -54,7 +54,7 @@ fn kind() -> &'static Kind {
 }
 
 #[test]
-fn a_version_is_a_kind_like_any_other() {
+fn compiles_version_into_kind() {
     let kind = kind();
     assert_eq!((kind.group, kind.version, kind.kind, kind.plural), ("stable.example.com", "v1", "CronTab", "crontabs"));
     assert_eq!(kind.subresources.iter().map(|part| part.name).collect::<Vec<_>>(), ["status", "scale"]);
@@ -67,7 +67,7 @@ fn a_version_is_a_kind_like_any_other() {
 }
 
 #[test]
-fn unknown_fields_go_and_defaults_come() {
+fn prunes_unknown_fields_and_applies_defaults() {
     let check = |spec: Value, expect: Value, unknown: &[&str]| {
         let mut object = json!({ "metadata": { "name": "a" }, "spec": spec });
         let complaints = kind().conform(&mut object).unwrap();
@@ -88,7 +88,7 @@ fn unknown_fields_go_and_defaults_come() {
 }
 
 #[test]
-fn values_are_refused_in_the_words_that_people_know() {
+fn rejects_invalid_values_with_upstream_messages() {
     let check = |spec: Value, expect: &[&str]| {
         let mut errors = Errors::new();
         kind().validate(&json!({ "spec": spec }), None, &mut errors);
@@ -124,14 +124,14 @@ fn values_are_refused_in_the_words_that_people_know() {
 }
 
 #[test]
-fn a_table_shows_what_the_definition_wants() {
+fn table_shows_printer_columns() {
     let object = json!({ "metadata": { "name": "a" }, "spec": { "cronSpec": "* *" } });
     assert_eq!(kind().cells(&object, jiff::Timestamp::UNIX_EPOCH), [json!("a"), json!("* *")]);
     assert_eq!(kind().columns.len(), 2);
 }
 
 #[test]
-fn a_scale_lies_where_the_definition_says() {
+fn scale_uses_configured_paths() {
     let mut object = json!({ "spec": { "size": 3 }, "status": { "size": 2, "labels": "a=b" } });
     let view = scale::of(kind(), &object);
     assert_eq!(
@@ -143,7 +143,7 @@ fn a_scale_lies_where_the_definition_says() {
 }
 
 #[test]
-fn a_schema_that_is_not_structural_is_refused() {
+fn rejects_non_structural_schema() {
     let check = |schema: Value, expect: &[&str]| {
         let mut errors = Errors::new();
         CUSTOM_RESOURCE_DEFINITION.validate(&definition(&schema), None, &mut errors);

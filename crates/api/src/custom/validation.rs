@@ -1,4 +1,4 @@
-//! One rule of `x-kubernetes-validations`, read and asked. Main type: [`Validations`].
+//! Parsing and evaluation of the entries of `x-kubernetes-validations`.
 
 use rules::{Datum, Rule, Seen, Steps};
 use serde_json::Value;
@@ -16,20 +16,20 @@ pub(super) struct Validation {
     message: String,
     composed: Option<Rule>,
     reason: Kind,
-    /// Where the fault is told, below the value.
+    /// `fieldPath`: where to report the error, relative to the value.
     field: String,
-    /// It is asked of new values, too, though it names the old one.
+    /// `optionalOldSelf`: evaluate a transition rule even if there is no old value.
     always: bool,
 }
 
-/// The rules of a schema, and what they look at of a value and of what it was.
+/// The rules of a schema and the fields that they read from `self` and `oldSelf`.
 #[derive(Debug)]
 pub(super) struct Validations {
     pub(super) all: Vec<Validation>,
     pub(super) seen: Seen,
 }
 
-/// The rules of a schema, if it has any.
+/// Parses the rules of a schema. Returns `None` if it has none.
 pub(super) fn read(schema: &Value) -> Option<Validations> {
     let all = schema.get("x-kubernetes-validations").and_then(Value::as_array).into_iter().flatten();
     let one = |one: &Value| Validation {
@@ -56,12 +56,12 @@ impl Validation {
         [&self.rule].into_iter().chain(&self.composed)
     }
 
-    /// Whether it is about a change.
+    /// Returns whether this is a transition rule, one that references `oldSelf`.
     pub(super) fn names_old(&self) -> bool {
         self.rule.names("oldSelf")
     }
 
-    /// Whether it sees the old value as one that may be missing.
+    /// Returns whether `oldSelf` is passed as a CEL optional.
     pub(super) fn is_optional(&self) -> bool {
         self.always && self.names_old()
     }

@@ -1,5 +1,6 @@
-//! Checks values against a schema, in the words that upstream has for it. Main function: [`check`].
-//! Spec: <https://json-schema.org/draft/2020-12/json-schema-validation>, as far as OpenAPI 3.0 has it.
+//! Validates values against a CRD schema, with upstream's error messages.
+//!
+//! Implements the parts of <https://json-schema.org/draft/2020-12/json-schema-validation> that OpenAPI 3.0 includes.
 
 use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
@@ -147,7 +148,7 @@ impl<'a> OldItems<'a> {
     }
 }
 
-/// Items of sets, and keys of lists that are maps, occur once: else nobody could say who owns which.
+/// Rejects duplicate set items and duplicate list-map keys, which would make field ownership ambiguous.
 fn unique(items: &[Value], list: &ListKind, at: &Path<'_>, errors: &mut Errors) {
     let keys = |item: &Value| match list {
         ListKind::Set => Some(item.clone()),
@@ -182,7 +183,7 @@ fn fits(value: &Value, is: Is) -> bool {
     }
 }
 
-/// `1.0` is an integer, too.
+/// Returns whether a number is an integer. `1.0` counts as one.
 fn is_whole(value: &Value) -> bool {
     value.is_i64() || value.is_u64() || value.as_f64().is_some_and(|number| number.fract() == 0.0)
 }
@@ -199,7 +200,7 @@ fn name(value: &Value) -> &'static str {
     }
 }
 
-/// All that concerns the value itself, not its parts.
+/// Checks the constraints on the value itself, without descending into it.
 fn scalar(value: &Value, schema: &Schema, at: &Path<'_>, steps: &Steps, errors: &mut Errors) {
     let rules = schema.rules();
     if !rules.allowed.is_empty() && !rules.allowed.iter().any(|allowed| same(allowed, value)) {
@@ -262,12 +263,12 @@ fn size(count: usize, what: &str, schema: &Schema, at: &Path<'_>, value: &Value,
     }
 }
 
-/// Whether two values say the same; `1` and `1.0` do.
+/// Compares two values, treating `1` and `1.0` as equal.
 fn same(a: &Value, b: &Value) -> bool {
     a == b || (a.is_number() && b.is_number() && a.as_f64() == b.as_f64())
 }
 
-/// What the value has to be to others of a set of schemas.
+/// Checks `allOf`, `anyOf`, `oneOf` and `not`.
 fn combined(value: &Value, schema: &Schema, at: Option<&Path<'_>>, progress: &Progress<'_>, errors: &mut Errors) {
     let rules = schema.rules();
     if rules.any_of.is_empty() && rules.one_of.is_empty() && rules.all_of.is_empty() && rules.not.is_none() {
@@ -318,7 +319,7 @@ fn combined(value: &Value, schema: &Schema, at: Option<&Path<'_>>, progress: &Pr
     }
 }
 
-/// Formats that upstream checks; an unknown one says nothing.
+/// Checks the formats that upstream checks. Unknown formats always pass.
 fn is_of_format(text: &str, format: &str) -> bool {
     let hex = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     match format {

@@ -1,13 +1,12 @@
-//! Reads `facts.txt`. The text is part of the program and every line of it is read by the tests, so a malformed line is a
-//! broken build, not an input error: it panics.
+//! Parses `facts.txt`. The file is compiled in and tests parse every line, so a malformed line is a bug and panics.
 
 use super::{Field, ListKind, Patch, Place, Shape, Table, Type, TypeId, value};
 
-/// What references leave out of a type's name.
+/// The prefix that references omit from type names.
 const NAME_PREFIX: &str = "io.k8s.";
 
-/// Why the panics here cannot happen.
-const TESTED: &str = "facts.txt is generated, and read by tests";
+/// The panic message for a malformed table.
+const TESTED: &str = "facts.txt is generated and checked by tests";
 
 /// Parses the whole table.
 pub(super) fn table(text: &'static str) -> Table {
@@ -34,7 +33,7 @@ pub(super) fn table(text: &'static str) -> Table {
     Table { types, kinds }
 }
 
-/// Places of the fields that have a number, in the order of their paths.
+/// Returns the indexes of the fields that have a protobuf number, sorted by their number paths.
 fn numbered(fields: &[Field]) -> Box<[u16]> {
     let with_number = fields.iter().zip(0..).filter_map(|(field, place)| Some((&*field.via, field.number?, place)));
     let mut sorted: Vec<(&[u32], u32, u16)> = with_number.collect();
@@ -111,7 +110,7 @@ fn list(word: &'static str) -> ListKind {
     }
 }
 
-/// Element shapes live as long as the table, which is for ever: they are leaked, so that shapes are plain values.
+/// Parses a shape. Element shapes are leaked so that `Shape` can be `Copy`; the table is never freed anyway.
 fn shape(word: &str, names: &[&str]) -> Shape {
     if let Some(inner) = word.strip_prefix("[]") {
         return Shape::List(Box::leak(Box::new(shape(inner, names))));
@@ -128,7 +127,7 @@ fn shape(word: &str, names: &[&str]) -> Shape {
     found.unwrap_or_else(|| panic!("`{word}`: {TESTED}")).1
 }
 
-/// Words of the table for shapes without a part.
+/// The table's tokens for shapes that contain no other shape.
 const PLAIN: &[(&str, Shape)] = &[
     ("string", Shape::String),
     ("int32", Shape::Int32),

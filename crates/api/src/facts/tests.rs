@@ -1,8 +1,8 @@
-//! Spot checks against what upstream's Go types say, and the table's own consistency.
+//! Spot checks against upstream's Go types, and consistency checks of the table.
 
 use super::*;
 
-/// One field, written `Type.field` with the type's last two name parts: what must be known of it.
+/// Asserts the shape and attributes of the field at `path`, written `Type.field` without the `io.k8s.` prefix.
 fn check(path: &str, shape: &str, facts: &str) {
     let (name, field) = path.rsplit_once('.').expect("Type.field");
     let ty = ty(&format!("io.k8s.{name}")).unwrap_or_else(|| panic!("no type {name}"));
@@ -38,7 +38,7 @@ fn show_facts(field: &Field) -> String {
 }
 
 #[test]
-fn fields_are_as_upstream_declares_them() {
+fn fields_match_upstream() {
     let core = |path: &str, shape: &str, facts: &str| check(&format!("api.core.v1.{path}"), shape, facts);
     core("PodSpec.containers", "[]Container", "2 map(name) merge by name required");
     core("PodSpec.tolerations", "[]Toleration", "22 atomic");
@@ -116,12 +116,12 @@ fn every_field_has_a_protobuf_number() {
     let json_only = "io.k8s.apimachinery.pkg.version.Info";
     for ty in types().iter().filter(|ty| ty.name != json_only) {
         let newer = ty.fields.iter().find(|field| field.is_newer_than_protobuf());
-        assert!(newer.is_none(), "{}: {newer:?} needs a row in the code generator's numbers", ty.name);
+        assert!(newer.is_none(), "{}: {newer:?} needs an entry in the code generator's protobuf numbers", ty.name);
     }
 }
 
 #[test]
-fn numbers_are_written_in_their_order() {
+fn wire_order_follows_field_numbers() {
     for ty in types() {
         let path = |field: &Field| field.via.iter().copied().chain(field.number).collect::<Vec<u32>>();
         let paths: Vec<_> = ty.in_wire_order().map(path).collect();
@@ -130,9 +130,9 @@ fn numbers_are_written_in_their_order() {
     }
 }
 
-/// The table is held by every process for good.
+/// Every process keeps the table in memory permanently.
 #[test]
-fn the_table_is_small() {
+fn table_is_small() {
     let fields: usize = types().iter().map(|ty| size_of_val(&*ty.fields)).sum();
     let bytes = TEXT.len() + size_of_val(types()) + fields;
     assert!(bytes < 512 << 10, "{bytes} bytes");

@@ -1,12 +1,14 @@
-//! Which objects within objects are always there: those that upstream's Go types hold by value. An absent one is written as `{}`, and
-//! nobody comes to own it by writing the first field in it. Neither of our sources tells, but a rule with few exceptions does.
+//! Determines which nested structs upstream's Go types hold by value rather than by pointer.
+//!
+//! Such a struct is always present: if absent it is written as `{}`, and a manager does not come to own it by setting
+//! its first field. Neither codegen source has this information, so it is derived from a rule with a few exceptions.
 
 use super::{Field, Shape};
 
-/// Parts that every object of every kind has.
+/// Fields that are held by value in every type.
 const PARTS: &[&str] = &["metadata", "spec", "status"];
 
-/// Held although they are optional: type and field.
+/// Optional fields that are held by value, as type and field name.
 const HELD: &[(&str, &str)] = &[
     ("Container", "resources"),
     ("ContainerStatus", "lastState"),
@@ -33,7 +35,7 @@ const HELD: &[(&str, &str)] = &[
     ("StatefulSetSpec", "updateStrategy"),
 ];
 
-/// Pointed to although they are required.
+/// Required fields that are pointers.
 const POINTED_TO: &[(&str, &str)] = &[
     ("DaemonSetSpec", "selector"),
     ("DeploymentSpec", "selector"),
@@ -44,10 +46,10 @@ const POINTED_TO: &[(&str, &str)] = &[
     ("StatefulSetSpec", "selector"),
 ];
 
-/// Held, yet not written: a pod template that gained it would count as another one, and its pods would be replaced.
+/// Held by value upstream, but not written: adding it would change pod templates and replace their pods.
 const UNWRITTEN: (&str, &str) = ("PersistentVolumeClaimTemplate", "metadata");
 
-/// Whether objects of the type `owner` hold this field by value.
+/// Returns whether the type `owner` holds this field by value.
 pub(super) fn is_held(owner: &str, field: &Field) -> bool {
     let place = (owner.rsplit('.').next().unwrap_or_default(), field.name);
     if place == UNWRITTEN {

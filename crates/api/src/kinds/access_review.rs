@@ -1,11 +1,12 @@
-//! The four reviews of authorization.k8s.io/v1: may someone do this? Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/authorization-resources/>.
+//! The four review resources of authorization.k8s.io/v1.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/authorization-resources/>.
 
 use super::{CREATE, Hooks, Kind, NameRule, columns};
 
 const GROUP: &str = "authorization.k8s.io";
 
-/// May this user do this?
+/// Checks whether a user may perform an action.
 pub static SUBJECT_ACCESS_REVIEW: Kind = Kind {
     group: GROUP,
     version: "v1",
@@ -27,7 +28,7 @@ pub static SUBJECT_ACCESS_REVIEW: Kind = Kind {
     hooks: Hooks::NONE,
 };
 
-/// May I do this?
+/// Checks whether the caller may perform an action.
 pub static SELF_SUBJECT_ACCESS_REVIEW: Kind = Kind {
     group: GROUP,
     version: "v1",
@@ -49,7 +50,7 @@ pub static SELF_SUBJECT_ACCESS_REVIEW: Kind = Kind {
     hooks: Hooks::NONE,
 };
 
-/// May this user do this in this namespace?
+/// Checks whether a user may perform an action in a namespace.
 pub static LOCAL_SUBJECT_ACCESS_REVIEW: Kind = Kind {
     group: GROUP,
     version: "v1",
@@ -71,7 +72,7 @@ pub static LOCAL_SUBJECT_ACCESS_REVIEW: Kind = Kind {
     hooks: Hooks::NONE,
 };
 
-/// What may I do in this namespace?
+/// Lists the caller's permissions in a namespace.
 pub static SELF_SUBJECT_RULES_REVIEW: Kind = Kind {
     group: GROUP,
     version: "v1",

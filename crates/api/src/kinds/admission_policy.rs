@@ -1,5 +1,7 @@
-//! Admission policies: rules in CEL about what may be stored, and what is changed before it is. A policy says what, a binding where. Checks
-//! are in `validate`. Spec: <https://kubernetes.io/docs/reference/access-authn-authz/validating-admission-policy/>.
+//! Validating and mutating admission policies and their bindings. A policy holds CEL expressions, and a binding selects
+//! where they apply.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/validating-admission-policy/>.
 
 use serde_json::{Value, json};
 
@@ -30,7 +32,7 @@ pub static VALIDATING_ADMISSION_POLICY: Kind = Kind {
     storage: Some(Storage { prefix: "admissionregistration.k8s.io/validatingadmissionpolicies", other: None }),
     columns: &[
         NAME,
-        number("Validations", "How many rules it has.", |policy, _| items(policy, "/spec/validations").len().into()),
+        number("Validations", "The number of validations.", |policy, _| items(policy, "/spec/validations").len().into()),
         PARAM_KIND,
         AGE,
     ],
@@ -55,7 +57,7 @@ pub static MUTATING_ADMISSION_POLICY: Kind = Kind {
     storage: Some(Storage { prefix: "admissionregistration.k8s.io/mutatingadmissionpolicies", other: None }),
     columns: &[
         NAME,
-        number("Mutations", "How many changes it makes.", |policy, _| items(policy, "/spec/mutations").len().into()),
+        number("Mutations", "The number of mutations.", |policy, _| items(policy, "/spec/mutations").len().into()),
         PARAM_KIND,
         AGE,
     ],
@@ -113,7 +115,7 @@ const BINDING_HOOKS: Hooks = Hooks {
     ..Hooks::NONE
 };
 
-const PARAM_KIND: Column = Column::text("ParamKind", "The kind of its parameters.", 0, |policy, _| {
+const PARAM_KIND: Column = Column::text("ParamKind", "The kind of the policy's parameter resource.", 0, |policy, _| {
     match (text(policy, "/spec/paramKind/apiVersion"), text(policy, "/spec/paramKind/kind")) {
         (_, "") => "<unset>".into(),
         (version, kind) => format!("{version}/{kind}").into(),
@@ -122,8 +124,8 @@ const PARAM_KIND: Column = Column::text("ParamKind", "The kind of its parameters
 
 const BINDING: &[Column] = &[
     NAME,
-    Column::text("PolicyName", "Of which policy.", 0, |binding, _| text(binding, "/spec/policyName").into()),
-    Column::text("ParamRef", "Its parameters.", 0, |binding, _| {
+    Column::text("PolicyName", "The name of the bound policy.", 0, |binding, _| text(binding, "/spec/policyName").into()),
+    Column::text("ParamRef", "The parameter resource.", 0, |binding, _| {
         let reference = binding.pointer("/spec/paramRef").filter(|reference| reference.is_object());
         reference.map_or_else(
             || "<unset>".into(),

@@ -1,5 +1,6 @@
-//! APIService: who answers for a group and version: this server, or one behind a Service. Spec:
-//! <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/apiserver-aggregation/>.
+//! APIService: declares whether a group version is served locally or by an extension API server behind a Service.
+//!
+//! See <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/apiserver-aggregation/>.
 
 use serde_json::{Value, json};
 
@@ -36,32 +37,32 @@ pub static API_SERVICE: Kind = Kind {
     storage: Some(Storage { prefix: "apiregistration.k8s.io/apiservices", other: None }),
     columns: &[
         NAME,
-        Column::text("Service", "Who answers.", 0, |one, _| match text(one, "/spec/service/name") {
+        Column::text("Service", "The Service that serves this API, or Local.", 0, |one, _| match text(one, "/spec/service/name") {
             "" => "Local".into(),
             name => format!("{}/{name}", text(one, "/spec/service/namespace")).into(),
         }),
-        Column::text("Available", "Whether it does.", 0, |one, _| available(one).into()),
+        Column::text("Available", "Whether the API is available.", 0, |one, _| available(one).into()),
         AGE,
     ],
     hooks: Hooks { default, prepare_create, prepare_update, validate, unconditional_update: false, ..Hooks::NONE },
     ..Kind::STORED
 };
 
-/// The condition that somebody answers.
+/// The condition type that reports availability.
 pub const AVAILABLE: &str = "Available";
 
-/// On what comes and goes with the kinds that this server has itself.
+/// The label on APIServices that the server manages for its own API groups.
 pub const AUTOMANAGED: &str = "kube-aggregator.kubernetes.io/automanaged";
 
 const SPEC: Path<'static> = Path::new("spec");
 
-/// Whether another server answers.
+/// Returns whether an extension API server serves this API.
 #[must_use]
 pub fn is_remote(one: &Value) -> bool {
     one.pointer("/spec/service").is_some_and(Value::is_object)
 }
 
-/// The name of what is responsible for a group and version.
+/// Returns the name of the APIService for a group and version.
 #[must_use]
 pub fn name_of(group: &str, version: &str) -> String {
     format!("{version}.{group}")
@@ -145,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn its_name_is_what_it_answers_for() {
+    fn name_must_match_version_and_group() {
         let check = |name: &str, spec: Value, expect: &[&str]| {
             let mut one = json!({ "metadata": { "name": name }, "spec": spec });
             default(&mut one);

@@ -1,5 +1,6 @@
-//! CertificateSigningRequest: somebody wants a certificate of one of the cluster's signers, somebody else approves, and the signer makes it.
-//! Checks are in `validate`. Spec: <https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/>.
+//! CertificateSigningRequest: a client requests a certificate, an approver approves it, and a signer issues it.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/>.
 
 use serde_json::{Value, json};
 
@@ -41,13 +42,13 @@ pub static CERTIFICATE_SIGNING_REQUEST: Kind = Kind {
     columns: &[
         NAME,
         AGE,
-        Column::text("SignerName", "Who is to sign it.", 0, |one, _| text(one, "/spec/signerName").into()),
-        Column::text("Requestor", "Who wants it.", 0, |one, _| text(one, "/spec/username").into()),
-        Column::text("RequestedDuration", "How long it is to be good.", 0, |one, _| {
+        Column::text("SignerName", "The requested signer.", 0, |one, _| text(one, "/spec/signerName").into()),
+        Column::text("Requestor", "The user who created the request.", 0, |one, _| text(one, "/spec/username").into()),
+        Column::text("RequestedDuration", "The requested validity period.", 0, |one, _| {
             let seconds = one.pointer("/spec/expirationSeconds").and_then(Value::as_i64);
             seconds.map_or_else(|| NONE.into(), |seconds| human_duration(seconds * 1000).into())
         }),
-        Column::text("Condition", "What became of it.", 0, |one, _| state(one).into()),
+        Column::text("Condition", "The state of the request.", 0, |one, _| state(one).into()),
     ],
     hooks: Hooks {
         prepare_create: |one, _: &Ctx| one["status"] = json!({}),
@@ -63,13 +64,13 @@ pub static CERTIFICATE_SIGNING_REQUEST: Kind = Kind {
 
 const TYPE: &str = "io.k8s.api.certificates.v1.CertificateSigningRequest";
 
-/// The part through which it is approved or denied.
+/// The subresource through which a request is approved or denied.
 pub const APPROVAL: &str = "approval";
 
-/// Conditions that somebody decided, and that a signer gave up.
+/// The condition types that record an approver's decision or a signer's failure.
 pub const DECIDED: [&str; 3] = ["Approved", "Denied", "Failed"];
 
-/// Whether it says so.
+/// Returns whether the request has a condition of this type.
 #[must_use]
 pub fn is(one: &Value, condition: &str) -> bool {
     items(one, "/status/conditions").iter().any(|known| text(known, "/type") == condition)
@@ -86,7 +87,7 @@ fn state(one: &Value) -> String {
     all.join(",")
 }
 
-/// Who approves does not sign.
+/// Prevents the approval subresource from changing the spec or the certificate.
 fn keep_certificate(new: &mut Value, old: &Value) {
     carry_over(new, old, "spec");
     let before = old.pointer("/status/certificate").cloned();
@@ -98,7 +99,7 @@ fn keep_certificate(new: &mut Value, old: &Value) {
     }
 }
 
-/// New conditions have their times.
+/// Fills in the timestamps of new conditions.
 fn stamp(new: &mut Value, old: &Value, ctx: &Ctx) {
     let conditions = new.pointer_mut("/status/conditions").and_then(Value::as_array_mut);
     let stored = indexed(items(old, "/status/conditions"), "/type");

@@ -1,18 +1,19 @@
-//! Cells that many kinds share, and human durations. Spec: what `kubectl get` prints
-//! (<https://kubernetes.io/docs/reference/using-api/api-concepts/#receiving-resources-as-tables>).
+//! Table columns shared by many kinds, and human-readable durations.
+//!
+//! See <https://kubernetes.io/docs/reference/using-api/api-concepts/#receiving-resources-as-tables>.
 
 use jiff::Timestamp;
 use serde_json::Value;
 
 use super::{Column, read::text};
 
-/// Cell of a time that is absent.
+/// The cell for a missing timestamp.
 pub const UNKNOWN: &str = "<unknown>";
 
-/// Cell of a value that is absent.
+/// The cell for a missing value.
 pub const NONE: &str = "<none>";
 
-/// The identifying column.
+/// The Name column.
 pub const NAME: Column = Column {
     name: "Name",
     r#type: "string",
@@ -31,11 +32,11 @@ pub const AGE: Column = Column::text("Age", "Time since the object was created."
 pub const CREATED_AT: Column =
     Column { r#type: "date", ..Column::text("Created At", "Time at which the object was created.", 0, created_at) };
 
-/// Columns of kinds that have none of their own.
+/// The columns of kinds that define none.
 pub const DEFAULT: &[Column] = &[NAME, CREATED_AT];
 
 impl Column {
-    /// A column of plain text.
+    /// Creates a string column.
     #[must_use]
     pub const fn text(
         name: &'static str,
@@ -46,7 +47,7 @@ impl Column {
         Self { name, r#type: "string", format: "", description, priority, cell }
     }
 
-    /// A column of `true` and `false`.
+    /// Creates a boolean column.
     #[must_use]
     pub const fn flag(name: &'static str, description: &'static str, cell: fn(&Value, Timestamp) -> Value) -> Self {
         Self { r#type: "boolean", ..Self::text(name, description, 0, cell) }
@@ -60,7 +61,7 @@ fn created_at(object: &Value, _: Timestamp) -> Value {
     }
 }
 
-/// The map at a JSON pointer as `key=value` pairs, sorted; [`NONE`] where it is empty.
+/// Formats the map at a JSON pointer as sorted `key=value` pairs, or [`NONE`] if it is empty.
 #[must_use]
 pub fn pairs(object: &Value, pointer: &str) -> String {
     let pair = |(key, value): (&str, &Value)| format!("{key}={}", value.as_str().unwrap_or_default());
@@ -68,7 +69,7 @@ pub fn pairs(object: &Value, pointer: &str) -> String {
     if pairs.is_empty() { NONE.to_owned() } else { pairs.join(",") }
 }
 
-/// Addresses and names of an object's load balancer, sorted.
+/// Returns the sorted IPs and hostnames of an object's load balancer.
 #[must_use]
 pub fn addresses(object: &Value) -> Vec<&str> {
     let points = super::read::items(object, "/status/loadBalancer/ingress").iter();
@@ -82,7 +83,7 @@ pub fn addresses(object: &Value) -> Vec<&str> {
     all
 }
 
-/// The time from `time` (RFC 3339) to `now` for people; [`UNKNOWN`] where there is none.
+/// Formats the time from `time` (RFC 3339) to `now`. Returns [`UNKNOWN`] if `time` is missing or invalid.
 #[must_use]
 pub fn age(time: &str, now: Timestamp) -> String {
     match time.parse::<Timestamp>() {
@@ -91,7 +92,8 @@ pub fn age(time: &str, now: Timestamp) -> String {
     }
 }
 
-/// A duration in two units at most, as kubectl prints ages. Two seconds into the future count as clock skew.
+/// Formats a duration with at most two units, as kubectl prints ages. Up to two seconds in the future is treated as
+/// clock skew.
 #[must_use]
 pub fn human_duration(millis: i64) -> String {
     let seconds = millis / 1000;

@@ -1,5 +1,7 @@
-//! ComponentStatus: how the parts of the control plane are. Nothing is stored: who asks is answered from the node's own checks. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/component-status-v1/>.
+//! ComponentStatus: the health of control plane components. It is not stored; responses come from the node's own health
+//! checks.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/component-status-v1/>.
 
 use serde_json::{Value, json};
 
@@ -17,18 +19,18 @@ pub static COMPONENT_STATUS: Kind = Kind {
     indexes: &[],
     columns: &[
         NAME,
-        Column::text("Status", "Whether it works.", 0, |one, _| match healthy(one, "status") {
+        Column::text("Status", "Whether the component is healthy.", 0, |one, _| match healthy(one, "status") {
             "True" => "Healthy".into(),
             "False" => "Unhealthy".into(),
             _ => "Unknown".into(),
         }),
-        Column::text("Message", "What it says.", 0, |one, _| healthy(one, "message").into()),
-        Column::text("Error", "What is wrong.", 0, |one, _| healthy(one, "error").into()),
+        Column::text("Message", "The health check's message.", 0, |one, _| healthy(one, "message").into()),
+        Column::text("Error", "The health check's error.", 0, |one, _| healthy(one, "error").into()),
     ],
     ..Kind::STORED
 };
 
-/// Those that Kubernetes has; here every voter is all of them.
+/// Upstream's component names. In Mesh, every voter plays all of these roles.
 pub const COMPONENTS: &[&str] = &["controller-manager", "etcd-0", "scheduler"];
 
 fn healthy<'a>(one: &'a Value, field: &str) -> &'a str {
@@ -36,7 +38,7 @@ fn healthy<'a>(one: &'a Value, field: &str) -> &'a str {
     found.and_then(|condition| condition.get(field)).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// How one is: well, or why not.
+/// Builds a ComponentStatus, which is healthy if `error` is `None`.
 #[must_use]
 pub fn of(name: &str, error: Option<&str>) -> Value {
     let condition = match error {

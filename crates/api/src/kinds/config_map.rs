@@ -39,7 +39,7 @@ const DATA: Column = Column::text("Data", "Number of keys.", 0, |object, _| {
     Value::from(entries(object, "/data").count() + entries(object, "/binaryData").count())
 });
 
-/// Most bytes of all values together, without their encoding.
+/// Maximum total size of all values in bytes, after base64 decoding.
 pub const DATA_MAX: usize = 1024 * 1024;
 
 fn validate(object: &Value, errors: &mut Errors) {
@@ -48,7 +48,7 @@ fn validate(object: &Value, errors: &mut Errors) {
     let texts: usize = entries(object, "/data").map(|(_, value)| value.as_str().map_or(0, str::len)).sum();
     let bytes: usize = entries(object, "/binaryData").map(|(_, value)| base64_length(value)).sum();
     if texts + bytes > DATA_MAX {
-        // The empty path says that it is about the whole object.
+        // The empty path refers to the whole object.
         errors.too_long(&Path::new(""), DATA_MAX);
     }
 }

@@ -1,5 +1,6 @@
-//! ControllerRevision: what a DaemonSet or StatefulSet was once to be, kept to go back to. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/controller-revision-v1/>.
+//! ControllerRevision: a past template of a DaemonSet or StatefulSet, retained for rollback.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/controller-revision-v1/>.
 
 use serde_json::Value;
 
@@ -34,14 +35,14 @@ pub static CONTROLLER_REVISION: Kind = Kind {
     indexes: OWNER_INDEXES,
     columns: &[
         NAME,
-        Column::text("Controller", "Whose revision it is.", 0, |object, _| controller(object).into()),
-        Column::text("Revision", "Its number.", 0, |object, _| count(object, "/revision").into()),
+        Column::text("Controller", "The controller that owns the revision.", 0, |object, _| controller(object).into()),
+        Column::text("Revision", "The revision number.", 0, |object, _| count(object, "/revision").into()),
         AGE,
     ],
     hooks: Hooks { validate, validate_update, ..Hooks::NONE },
 };
 
-/// Kind, group and name of the owner that controls it, as kubectl writes them.
+/// Formats the controlling owner as kubectl does: `kind.group/name`.
 fn controller(object: &Value) -> String {
     let Some(owner) = meta::controller_of(object) else { return NONE.to_owned() };
     let kind = text(owner, "/kind").to_lowercase();
@@ -75,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_revision_is_kept_as_it_was_made() {
+    fn data_is_required_and_immutable() {
         let check = |new: Value, expect: &[&str]| {
             let old = json!({ "data": { "spec": {} }, "revision": 1 });
             let mut errors = Errors::new();
@@ -94,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn cells_are_those_of_kubectl() {
+    fn table_matches_kubectl() {
         let check = |owners: Value, expect: &str| {
             let object = json!({ "metadata": { "name": "web-1", "ownerReferences": owners }, "revision": 2 });
             let cells: Vec<Value> = CONTROLLER_REVISION

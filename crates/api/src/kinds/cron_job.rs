@@ -1,6 +1,6 @@
-//! CronJob: Jobs by the clock. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/cron-job-v1/>. How schedules are written and
-//! when they come is [`crate::cron`]'s.
+//! CronJob: creates Jobs on a schedule. [`crate::cron`] parses and evaluates schedules.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/cron-job-v1/>.
 
 use serde_json::{Value, json};
 
@@ -59,24 +59,24 @@ pub static CRON_JOB: Kind = Kind {
 
 const TYPE: &str = "io.k8s.api.batch.v1.CronJob";
 
-/// Bytes of a name: a Job's has 63, of which its minute takes 11.
+/// Maximum name length. A Job name has at most 63 bytes, and its timestamp suffix takes 11.
 const NAME_BYTES: usize = 52;
 
-/// Bytes of one part of a time zone's name.
+/// Maximum length of one segment of a time zone name.
 const ZONE_PART_BYTES: usize = 14;
 
-/// Jobs that succeeded, and such that failed, kept to look at.
+/// Default history limits for successful and failed Jobs.
 const HISTORY: [(&str, i64); 2] = [("successfulJobsHistoryLimit", 3), ("failedJobsHistoryLimit", 1)];
 
-/// What becomes of a Job whose time comes while the one before runs.
+/// The valid values of `concurrencyPolicy`.
 const CONCURRENCY: &[&str] = &["Allow", "Forbid", "Replace"];
 
 const COLUMNS: &[Column] = &[
     NAME,
-    Column::text("Schedule", "When a Job is made.", 0, |object, _| text(object, "/spec/schedule").into()),
-    Column::text("Timezone", "The clocks it goes by.", 0, |object, _| or_none(text(object, "/spec/timeZone")).into()),
-    Column::flag("Suspend", "Whether no Job is made.", |object, _| suspended(object).into()),
-    number("Active", "Jobs that run.", |object, _| items(object, "/status/active").len().into()),
+    Column::text("Schedule", "The cron schedule.", 0, |object, _| text(object, "/spec/schedule").into()),
+    Column::text("Timezone", "The time zone of the schedule.", 0, |object, _| or_none(text(object, "/spec/timeZone")).into()),
+    Column::flag("Suspend", "Whether Job creation is suspended.", |object, _| suspended(object).into()),
+    number("Active", "The number of running Jobs.", |object, _| items(object, "/status/active").len().into()),
     Column::text("Last Schedule", "Time since the last Job was due.", 0, |object, now| {
         match text(object, "/status/lastScheduleTime") {
             "" => NONE.into(),
@@ -123,7 +123,7 @@ fn prepare_create(object: &mut Value, _: &Ctx) {
 }
 
 fn validate(object: &Value, errors: &mut Errors) {
-    // Only what is stored has a version; an old one may have what a new one may not.
+    // Only stored objects have a resource version. `validate_update` checks them, and tolerates legacy values.
     if !meta::resource_version(object).is_empty() {
         return;
     }

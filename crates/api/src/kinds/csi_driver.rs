@@ -1,5 +1,6 @@
-//! CSIDriver: how a storage driver wants to be treated. Read by nodes and controllers. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/csi-driver-v1/>.
+//! CSIDriver: the capabilities and requirements of a CSI driver, read by kubelets and controllers.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/csi-driver-v1/>.
 
 use std::collections::BTreeSet;
 
@@ -40,24 +41,24 @@ pub static CSI_DRIVER: Kind = Kind {
 
 const COLUMNS: &[Column] = &[
     NAME,
-    Column::flag("AttachRequired", "Whether its volumes are attached first.", |driver, _| {
+    Column::flag("AttachRequired", "Whether volumes must be attached before they are mounted.", |driver, _| {
         is_true(driver, "/spec/attachRequired").into()
     }),
-    Column::flag("PodInfoOnMount", "Whether it is told of the pod.", |driver, _| {
+    Column::flag("PodInfoOnMount", "Whether the driver receives pod information on mount.", |driver, _| {
         is_true(driver, "/spec/podInfoOnMount").into()
     }),
-    Column::flag("StorageCapacity", "Whether it tells how much room it has.", |driver, _| {
+    Column::flag("StorageCapacity", "Whether the driver reports storage capacity.", |driver, _| {
         is_true(driver, "/spec/storageCapacity").into()
     }),
-    Column::text("TokenRequests", "Audiences of the tokens that it is given.", 0, |driver, _| {
+    Column::text("TokenRequests", "Audiences of the service account tokens that the driver receives.", 0, |driver, _| {
         let audiences: Vec<&str> =
             items(driver, "/spec/tokenRequests").iter().map(|one| text(one, "/audience")).collect();
         if audiences.is_empty() { "<unset>".into() } else { audiences.join(",").into() }
     }),
-    Column::flag("RequiresRepublish", "Whether it is asked again and again.", |driver, _| {
+    Column::flag("RequiresRepublish", "Whether NodePublishVolume is called periodically.", |driver, _| {
         is_true(driver, "/spec/requiresRepublish").into()
     }),
-    Column::text("Modes", "How its volumes may live.", 0, |driver, _| {
+    Column::text("Modes", "The supported volume lifecycle modes.", 0, |driver, _| {
         let modes = items(driver, "/spec/volumeLifecycleModes").iter().filter_map(Value::as_str);
         modes.collect::<Vec<_>>().join(",").into()
     }),
@@ -70,7 +71,7 @@ const POLICIES: &[&str] = &["File", "None", "ReadWriteOnceWithFSType"];
 
 const MODES: &[&str] = &["Persistent", "Ephemeral"];
 
-/// Shortest and longest life of a token, in seconds.
+/// Minimum and maximum token lifetime, in seconds.
 const TOKEN_SECONDS: (i64, i64) = (600, 1 << 32);
 
 fn default(driver: &mut Value) {
@@ -122,7 +123,7 @@ fn tokens(requests: &[Value], errors: &mut Errors) {
     }
 }
 
-/// The first path is upstream's, a letter off.
+/// The misspelled path `attachedRequired` matches upstream.
 fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     for (field, told) in [("attachRequired", "attachedRequired"), ("volumeLifecycleModes", "volumeLifecycleModes")] {
         if new["spec"].get(field) != old["spec"].get(field) {
@@ -136,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_driver_is_completed_and_its_tokens_are_checked() {
+    fn applies_defaults_and_validates_tokens() {
         let mut driver = json!({ "spec": { "tokenRequests": [{ "audience": "a" }, { "audience": "a" }] } });
         (CSI_DRIVER.hooks.default)(&mut driver);
         assert_eq!(driver["spec"]["fsGroupPolicy"], "ReadWriteOnceWithFSType");

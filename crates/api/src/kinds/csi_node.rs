@@ -1,5 +1,6 @@
-//! CSINode: the storage drivers of a node, as its kubelet tells them. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/csi-node-v1/>.
+//! CSINode: the CSI drivers installed on a node, as reported by its kubelet.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/csi-node-v1/>.
 
 use std::collections::BTreeSet;
 
@@ -28,14 +29,14 @@ pub static CSI_NODE: Kind = Kind {
     storage: Some(Storage { prefix: "storage.k8s.io/csinodes", other: None }),
     columns: &[
         NAME,
-        number("Drivers", "How many there are.", |node, _| items(node, "/spec/drivers").len().into()),
+        number("Drivers", "The number of CSI drivers on the node.", |node, _| items(node, "/spec/drivers").len().into()),
         AGE,
     ],
     hooks: Hooks { validate, validate_update, unconditional_update: false, ..Hooks::NONE },
     ..Kind::STORED
 };
 
-/// Longest name of a node among a driver's, in bytes.
+/// Maximum length of a driver's `nodeID`, in bytes.
 const NODE_ID_MAX: usize = 256;
 
 fn validate(node: &Value, errors: &mut Errors) {
@@ -71,14 +72,14 @@ fn topology(driver: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// A driver may come and go; what it says stays.
+/// Drivers can be added and removed, but an existing entry is immutable.
 fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     let path = Path::new("CSINodeDriver");
     let mut stored = super::read::indexed(items(old, "/spec/drivers"), "/name");
     for one in items(new, "/spec/drivers") {
         // Removed, so that a repeated name, which is an error of its own, is not compared again.
         let before = stored.remove(text(one, "/name"));
-        // How many volumes a node may have changes with what else is attached to it.
+        // `allocatable` may change, because it depends on what else is attached to the node.
         let fixed = |driver: &Value| {
             let mut driver = driver.clone();
             driver.as_object_mut().map(|driver| driver.remove("allocatable"));

@@ -1,5 +1,6 @@
-//! CSIStorageCapacity: how much room a storage class has where. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/csi-storage-capacity-v1/>.
+//! CSIStorageCapacity: the capacity available to a storage class in a topology segment.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/csi-storage-capacity-v1/>.
 
 use serde_json::Value;
 

@@ -1,5 +1,6 @@
-//! CustomResourceDefinition: how a kind is added. What becomes of one is in [`crate::custom`]. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/extend-resources/custom-resource-definition-v1/>.
+//! CustomResourceDefinition. [`crate::custom`] compiles one into kinds.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/extend-resources/custom-resource-definition-v1/>.
 
 use std::collections::BTreeSet;
 
@@ -14,10 +15,10 @@ use super::{
 };
 use crate::custom::definition;
 
-/// Name of the index by what a definition adds, named as its APIService is: `v1.example.com`.
+/// The index of CRDs by group version, in the form of an APIService name: `v1.example.com`.
 pub const VERSION_INDEX: &str = "spec.versions";
 
-/// Name of the index by the names that a definition wants or has, each with its group: `tabs.example.com`, `Tab.example.com`.
+/// The index of CRDs by requested and accepted names, qualified by group: `tabs.example.com`, `Tab.example.com`.
 pub const NAMES_INDEX: &str = "spec.names";
 
 const TYPE: &str = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.CustomResourceDefinition";
@@ -63,7 +64,7 @@ fn versions(definition: &Value) -> Vec<String> {
     items(definition, "/spec/versions").iter().map(name).collect()
 }
 
-/// All names, with their group.
+/// Returns all requested and accepted names of a CRD, qualified by its group.
 #[must_use]
 pub fn names(definition: &Value) -> Vec<String> {
     let of = |names: &Value| {
@@ -101,7 +102,7 @@ fn prepare_create(definition: &mut Value, _: &Ctx) {
     workload::prepare_create(definition, status);
 }
 
-/// What is stored in a version stays known until somebody says that it is there no more.
+/// Adds the storage version to `status.storedVersions`. Earlier versions stay listed until a client removes them.
 fn prepare_update(new: &mut Value, old: &Value) {
     workload::prepare_update(new, old);
     let Some(stored) = stored_version(new).map(Value::from) else { return };

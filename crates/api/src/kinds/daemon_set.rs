@@ -46,25 +46,25 @@ const KIND: &str = "DaemonSet";
 
 const TYPE: &str = "io.k8s.api.apps.v1.DaemonSet";
 
-/// Annotation that counts the templates it had; older clients match pods by it.
+/// The annotation that counts template changes. Older clients use it to match pods.
 pub const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 
 const COLUMNS: &[Column] = &[
     NAME,
-    number("Desired", "Nodes that should run one of its pods.", |object, _| {
+    number("Desired", "The number of nodes that should run the pod.", |object, _| {
         count(object, "/status/desiredNumberScheduled").into()
     }),
-    number("Current", "Of these, nodes that have one.", |object, _| {
+    number("Current", "The number of those nodes that have the pod.", |object, _| {
         count(object, "/status/currentNumberScheduled").into()
     }),
-    number("Ready", "Nodes whose pod is ready.", |object, _| count(object, "/status/numberReady").into()),
-    number("Up-to-date", "Nodes with a pod of the newest template.", |object, _| {
+    number("Ready", "The number of nodes whose pod is ready.", |object, _| count(object, "/status/numberReady").into()),
+    number("Up-to-date", "The number of nodes whose pod has the current template.", |object, _| {
         count(object, "/status/updatedNumberScheduled").into()
     }),
-    number("Available", "Nodes whose pod has been ready for long enough.", |object, _| {
+    number("Available", "The number of nodes whose pod is available.", |object, _| {
         count(object, "/status/numberAvailable").into()
     }),
-    Column::text("Node Selector", "Labels that its nodes have.", 0, |object, _| {
+    Column::text("Node Selector", "The node selector of the pod template.", 0, |object, _| {
         pairs(object, "/spec/template/spec/nodeSelector").into()
     }),
     AGE,
@@ -73,10 +73,10 @@ const COLUMNS: &[Column] = &[
     SELECTOR,
 ];
 
-/// The two ways to replace pods.
+/// The valid update strategies.
 const STRATEGIES: &[&str] = &["RollingUpdate", "OnDelete"];
 
-/// Old templates kept to go back to.
+/// Default `revisionHistoryLimit`.
 const HISTORY: i64 = 10;
 
 fn default(object: &mut Value) {
@@ -105,7 +105,7 @@ fn prepare_create(object: &mut Value, _: &Ctx) {
     set_template_generation(object, templates);
 }
 
-/// Counts templates too, which no client may.
+/// Also maintains the template generation, which clients cannot set.
 fn prepare_update(new: &mut Value, old: &Value) {
     workload::prepare_update(new, old);
     let template = |object: &Value| object.pointer("/spec/template").cloned();
@@ -150,7 +150,7 @@ fn validate_strategy(object: &Value, errors: &mut Errors) {
     }
 }
 
-/// One of the two numbers counts, and one only.
+/// Exactly one of `maxUnavailable` and `maxSurge` must be non-zero.
 fn validate_rolling(rolling: &Value, errors: &mut Errors) {
     let (strategy, nothing) = (SPEC.child("updateStrategy"), Value::from(0));
     let at = strategy.child("rollingUpdate");

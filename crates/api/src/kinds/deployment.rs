@@ -49,13 +49,13 @@ const PARTS: &[Subresource] = &[scale::part(prepare_update), workload::status("D
 
 const COLUMNS: &[Column] = &[
     NAME,
-    Column::text("Ready", "Pods that are ready, of those wanted.", 0, |object, _| {
+    Column::text("Ready", "Ready pods out of the desired number.", 0, |object, _| {
         format!("{}/{}", count(object, "/status/readyReplicas"), count(object, "/spec/replicas")).into()
     }),
-    Column::text("Up-to-date", "Pods of the newest template.", 0, |object, _| {
+    Column::text("Up-to-date", "The number of pods with the current template.", 0, |object, _| {
         count(object, "/status/updatedReplicas").into()
     }),
-    Column::text("Available", "Pods ready for long enough.", 0, |object, _| {
+    Column::text("Available", "The number of available pods.", 0, |object, _| {
         count(object, "/status/availableReplicas").into()
     }),
     AGE,
@@ -64,16 +64,16 @@ const COLUMNS: &[Column] = &[
     SELECTOR,
 ];
 
-/// The two ways to replace pods.
+/// The valid update strategies.
 const STRATEGIES: &[&str] = &["Recreate", "RollingUpdate"];
 
-/// By how many pods a rolling update may be above and below what is wanted.
+/// Default `maxSurge` and `maxUnavailable`.
 const SHARE: &str = "25%";
 
-/// Old ReplicaSets kept to go back to.
+/// Default `revisionHistoryLimit`.
 const HISTORY: i64 = 10;
 
-/// Seconds without progress after which a rollout counts as failed.
+/// Default `progressDeadlineSeconds`.
 const DEADLINE_SECONDS: i64 = 600;
 
 fn default(object: &mut Value) {
@@ -101,7 +101,7 @@ fn prepare_create(object: &mut Value, _: &Ctx) {
     workload::prepare_create(object, json!({}));
 }
 
-/// Annotations reach the ReplicaSets, so that a change of them is a new generation too.
+/// A change of annotations also increments the generation, because annotations are copied to the ReplicaSets.
 fn prepare_update(new: &mut Value, old: &Value) {
     carry_over(new, old, "status");
     let annotations = |object: &Value| object.pointer("/metadata/annotations").cloned();

@@ -1,5 +1,6 @@
-//! What classes, claims and slices of devices have in common: selectors, settings, names, taints. Spec:
-//! <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
+//! Validation shared by DeviceClass, ResourceClaim and ResourceSlice: selectors, configuration, names and taints.
+//!
+//! See <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,28 +21,28 @@ use crate::{
     names,
 };
 
-/// Most entries of each list of a class, a claim or a request.
+/// Maximum length of the lists in a class, claim or request.
 pub(super) const LIST_MAX: usize = 32;
 
-/// Bytes of a selector, and of what a driver is told.
+/// Maximum size of a selector or of opaque driver parameters, in bytes.
 const TEXT_MAX: usize = 10 << 10;
 
-/// Bytes of a pool's name.
+/// Maximum length of a pool name.
 const POOL_MAX: usize = 253;
 
-/// Bytes of the part of a name after its domain.
+/// Maximum length of the part of a qualified name after its domain.
 const ID_MAX: usize = 32;
 
-/// Bytes of a driver's name, and of the value of an attribute.
+/// Maximum length of a driver name. `VALUE_MAX` is that of an attribute value.
 const DRIVER_MAX: u64 = 63;
 const VALUE_MAX: u64 = 64;
 
-/// Conditions of a device for either end.
+/// Maximum number of binding conditions, and of binding failure conditions.
 const CONDITIONS_MAX: usize = 4;
 
 const EFFECTS: &[&str] = &["NoExecute", "NoSchedule", "None"];
 
-/// A device as selectors see it.
+/// The CEL type of `device` in selectors.
 #[derive(Debug)]
 struct Device;
 
@@ -62,7 +63,7 @@ impl Fields for Device {
     }
 }
 
-/// Whether a list is short enough to be looked at.
+/// Returns the list if it is within the limit. Otherwise reports an error and returns an empty list.
 pub(super) fn bounded<'a>(all: &'a [Value], most: usize, path: &Path<'_>, errors: &mut Errors) -> &'a [Value] {
     if all.len() <= most {
         return all;
@@ -71,7 +72,7 @@ pub(super) fn bounded<'a>(all: &'a [Value], most: usize, path: &Path<'_>, errors
     &[]
 }
 
-/// Tells what is in a list twice.
+/// Reports duplicate keys.
 pub(super) fn distinct<'a>(keys: impl Iterator<Item = &'a str>, path: &Path<'_>, errors: &mut Errors) {
     let mut seen = BTreeSet::new();
     for (index, key) in keys.enumerate() {
@@ -81,7 +82,7 @@ pub(super) fn distinct<'a>(keys: impl Iterator<Item = &'a str>, path: &Path<'_>,
     }
 }
 
-/// Rules in CEL on a device.
+/// Validates CEL device selectors.
 pub(super) fn selectors(all: &[Value], path: &Path<'_>, errors: &mut Errors) {
     for (index, one) in bounded(all, LIST_MAX, path, errors).iter().enumerate() {
         let path = path.index(index);
@@ -106,7 +107,7 @@ pub(super) fn selectors(all: &[Value], path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// What drivers are told, and which.
+/// Validates opaque driver configurations.
 pub(super) fn configs(all: &[Value], most: usize, path: &Path<'_>, errors: &mut Errors) {
     for (index, one) in bounded(all, most, path, errors).iter().enumerate() {
         let path = path.index(index);
@@ -121,7 +122,7 @@ pub(super) fn configs(all: &[Value], most: usize, path: &Path<'_>, errors: &mut 
     }
 }
 
-/// An object of somebody else's, whatever is in it.
+/// Validates an opaque JSON object.
 pub(super) fn raw(value: Option<&Value>, path: &Path<'_>, errors: &mut Errors) {
     match value {
         None | Some(Value::Null) => errors.required(path, ""),
@@ -131,7 +132,7 @@ pub(super) fn raw(value: Option<&Value>, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// The name of a pool: one or more domains between slashes.
+/// Validates a pool name: DNS subdomains separated by slashes.
 pub(super) fn pool(name: &str, path: &Path<'_>, errors: &mut Errors) {
     if name.is_empty() {
         return errors.required(path, "");
@@ -144,12 +145,12 @@ pub(super) fn pool(name: &str, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// The name of a device, a request or a set of counters.
+/// Validates the name of a device, request or counter set.
 pub(super) fn label(name: &str, path: &Path<'_>, errors: &mut Errors) {
     names::dns1123_label(name).into_iter().for_each(|why| errors.invalid(path, name, why));
 }
 
-/// The name of an attribute or a capacity, with or without a domain.
+/// Validates an attribute or capacity name, with an optional domain.
 pub(super) fn qualified(name: &str, path: &Path<'_>, errors: &mut Errors) {
     let id = match name.split('/').collect::<Vec<_>>().as_slice() {
         [id] => (*id).to_owned(),
@@ -171,7 +172,7 @@ pub(super) fn qualified(name: &str, path: &Path<'_>, errors: &mut Errors) {
     names::c_identifier(&id).into_iter().for_each(|why| errors.invalid(path, id.as_str(), why));
 }
 
-/// The name of an attribute with its domain.
+/// Validates an attribute name that must have a domain.
 pub(super) fn fully_qualified(name: &str, path: &Path<'_>, errors: &mut Errors) {
     qualified(name, path, errors);
     if !name.contains('/') {
@@ -179,7 +180,7 @@ pub(super) fn fully_qualified(name: &str, path: &Path<'_>, errors: &mut Errors) 
     }
 }
 
-/// What keeps claims off a device.
+/// Validates a device taint.
 pub(super) fn taint(taint: &Value, path: &Path<'_>, errors: &mut Errors) {
     let (key, value, effect) = (text(taint, "/key"), text(taint, "/value"), text(taint, "/effect"));
     names::qualified_name(key).into_iter().for_each(|why| errors.invalid(&path.child("key"), key, why));
@@ -191,7 +192,7 @@ pub(super) fn taint(taint: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// Taints that a claim can live with.
+/// Validates device tolerations.
 pub(super) fn tolerations(all: &[Value], path: &Path<'_>, errors: &mut Errors) {
     for (index, one) in all.iter().enumerate() {
         let path = path.index(index);
@@ -214,7 +215,7 @@ pub(super) fn tolerations(all: &[Value], path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// What drivers have to say of a device before a pod may have it, and what ends that.
+/// Validates `bindingConditions` and `bindingFailureConditions`.
 pub(super) fn binding(of: &Value, path: &Path<'_>, errors: &mut Errors) {
     let (wanted, failed) = (items(of, "/bindingConditions"), items(of, "/bindingFailureConditions"));
     for (field, all) in [("bindingConditions", wanted), ("bindingFailureConditions", failed)] {

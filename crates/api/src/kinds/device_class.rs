@@ -1,5 +1,6 @@
-//! DeviceClass: a sort of device that claims can ask for. Spec:
-//! <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
+//! DeviceClass: a category of devices that ResourceClaims can request.
+//!
+//! See <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
 
 use serde_json::Value;
 
@@ -42,7 +43,7 @@ fn validate(class: &Value, errors: &mut Errors) {
     }
 }
 
-/// Whether containers can ask for a resource of this name that Kubernetes itself does not know.
+/// Returns whether this is a valid extended resource name.
 fn is_extended(name: &str) -> bool {
     let is_native = !name.contains('/') || name.contains("kubernetes.io/") || name.starts_with("requests.");
     !is_native && names::qualified_name(&format!("requests.{name}")).is_empty()

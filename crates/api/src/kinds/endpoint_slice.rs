@@ -12,10 +12,10 @@ use crate::{address, meta};
 
 mod validate;
 
-/// Label that names the Service which a slice belongs to.
+/// The label that names a slice's Service.
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
-/// Label that names who keeps a slice.
+/// The label that names the controller that manages a slice.
 pub const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 
 /// Name of the index by Service: `<namespace>/<name>`.
@@ -41,8 +41,8 @@ pub static ENDPOINT_SLICE: Kind = Kind {
     indexes: &[Index { name: OWNER_INDEX, values: owner_uids }, Index { name: SERVICE_INDEX, values: service }],
     columns: &[
         NAME,
-        Column::text("AddressType", "Family of its addresses.", 0, |slice, _| text(slice, "/addressType").into()),
-        Column::text("Ports", "Ports of every endpoint.", 0, |slice, _| ports(slice).into()),
+        Column::text("AddressType", "The address type.", 0, |slice, _| text(slice, "/addressType").into()),
+        Column::text("Ports", "The ports of the endpoints.", 0, |slice, _| ports(slice).into()),
         Column::text("Endpoints", "Addresses.", 0, |slice, _| endpoints(slice).into()),
         AGE,
     ],
@@ -70,7 +70,7 @@ fn warnings(slice: &Value) -> Vec<String> {
     told
 }
 
-/// Whatever matters to those who follow a slice counts as a new generation, its labels included.
+/// Increments the generation if the address type, endpoints, ports or labels changed.
 fn prepare_update(new: &mut Value, old: &Value) {
     let same_part = |part| new.get(part) == old.get(part);
     let is_same = ["addressType", "endpoints", "ports"].into_iter().all(same_part)
@@ -84,10 +84,10 @@ fn service(slice: &Value) -> Vec<String> {
     label.filter(|name| !name.is_empty()).map(|name| format!("{namespace}/{name}")).into_iter().collect()
 }
 
-/// Items that a column shows; the rest are counted.
+/// Maximum number of items shown in a cell. The rest are counted.
 const SHOWN: usize = 3;
 
-/// Cell of an empty list.
+/// The cell for an empty list.
 const UNSET: &str = "<unset>";
 
 fn ports(slice: &Value) -> String {
@@ -113,7 +113,7 @@ fn some(mut all: impl Iterator<Item = String>) -> String {
     }
 }
 
-/// Ports without a name or protocol are unnamed TCP ports.
+/// Defaults a port's name to empty and its protocol to TCP.
 fn default(slice: &mut Value) {
     let ports = slice.get_mut("ports").and_then(Value::as_array_mut).into_iter().flatten();
     for port in ports.filter_map(Value::as_object_mut) {

@@ -42,9 +42,9 @@ pub static ENDPOINTS: Kind = Kind {
 };
 
 const ADDRESSES: Column =
-    Column::text("Endpoints", "Addresses that are ready.", 0, |object, _| addresses(object).into());
+    Column::text("Endpoints", "The ready addresses.", 0, |object, _| addresses(object).into());
 
-/// Told to people; the controllers of Services write addresses in the usual way.
+/// Warns about non-canonical IPv6 addresses. The built-in controllers always write the canonical form.
 fn warnings(endpoints: &Value) -> Vec<String> {
     let mut told = Vec::new();
     for (index, subset) in items(endpoints, "/subsets").iter().enumerate() {
@@ -57,7 +57,7 @@ fn warnings(endpoints: &Value) -> Vec<String> {
     told
 }
 
-/// Addresses that the column shows; the rest are counted.
+/// Maximum number of addresses shown in the cell. The rest are counted.
 const SHOWN: usize = 3;
 
 fn addresses(endpoints: &Value) -> String {
@@ -87,7 +87,7 @@ fn subset(subset: &Value) -> Vec<String> {
     ports.iter().flat_map(with_port).collect()
 }
 
-/// A port without a protocol is a TCP port.
+/// Defaults a port's protocol to TCP.
 fn default(endpoints: &mut Value) {
     let subsets = endpoints.get_mut("subsets").and_then(Value::as_array_mut).into_iter().flatten();
     let ports = subsets.filter_map(|subset| subset.get_mut("ports").and_then(Value::as_array_mut)).flatten();

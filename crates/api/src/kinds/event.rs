@@ -56,13 +56,13 @@ pub static EVENT: Kind = Kind {
     hooks: Hooks { default: events_default, validate: validate::events, create_on_update: true, ..Hooks::NONE },
 };
 
-/// Clients read times without asking whether they are there (KubeSpawner does): upstream always says them, if only as null.
+/// Upstream always serializes these fields, even if null or empty, and clients such as KubeSpawner rely on that.
 fn core_default(event: &mut Value) {
     say(event, &[("eventTime", json!(null)), ("firstTimestamp", json!(null)), ("lastTimestamp", json!(null))]);
     say(event, &[("source", json!({})), ("reportingComponent", json!("")), ("reportingInstance", json!(""))]);
 }
 
-/// As [`core_default`], by the newer names.
+/// Like [`core_default`], with the field names of events.k8s.io.
 fn events_default(event: &mut Value) {
     say(event, &[("deprecatedFirstTimestamp", json!(null)), ("deprecatedLastTimestamp", json!(null))]);
     say(event, &[("eventTime", json!(null)), ("deprecatedSource", json!({}))]);
@@ -75,7 +75,7 @@ fn say(event: &mut Value, fields: &[(&str, Value)]) {
     }
 }
 
-/// Events are found by what they are about (`kubectl describe`).
+/// Indexes Events by the UID of the involved object, for `kubectl describe`.
 const INDEXES: &[Index] =
     &[Index { name: "involvedUid", values: |event| vec![text(event, "/involvedObject/uid").to_owned()] }];
 

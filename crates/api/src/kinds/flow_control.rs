@@ -1,5 +1,7 @@
-//! FlowSchema and PriorityLevelConfiguration: whose requests wait for whose when a server has more than it can do. Checks are in `validate`,
-//! what every cluster has in [`defaults`]. Spec: <https://kubernetes.io/docs/concepts/cluster-administration/flow-control/>.
+//! FlowSchema and PriorityLevelConfiguration, the resources of API Priority and Fairness. [`defaults`] has the default
+//! objects.
+//!
+//! See <https://kubernetes.io/docs/concepts/cluster-administration/flow-control/>.
 
 use serde_json::{Value, json};
 
@@ -30,16 +32,16 @@ pub static FLOW_SCHEMA: Kind = Kind {
     storage: Some(Storage { prefix: "flowcontrol.apiserver.k8s.io/flowschemas", other: None }),
     columns: &[
         NAME,
-        Column::text("PriorityLevel", "Where its requests wait.", 0, |schema, _| level(schema).into()),
-        Column::text("MatchingPrecedence", "Lower ones are looked at first.", 0, |schema, _| {
+        Column::text("PriorityLevel", "The priority level of matching requests.", 0, |schema, _| level(schema).into()),
+        Column::text("MatchingPrecedence", "Schemas with lower values are matched first.", 0, |schema, _| {
             count(schema, "/spec/matchingPrecedence").into()
         }),
-        Column::text("DistinguisherMethod", "What makes a flow.", 0, |schema, _| {
+        Column::text("DistinguisherMethod", "How requests are divided into flows.", 0, |schema, _| {
             let method = text(schema, "/spec/distinguisherMethod/type");
             if method.is_empty() { NONE.into() } else { method.into() }
         }),
         AGE,
-        Column::text("MissingPL", "Whether its priority level is missing.", 0, |schema, _| {
+        Column::text("MissingPL", "Whether the priority level is missing.", 0, |schema, _| {
             condition::of(schema, DANGLING).map_or("?", |one| text(one, "/status")).into()
         }),
     ],
@@ -72,17 +74,17 @@ pub static PRIORITY_LEVEL_CONFIGURATION: Kind = Kind {
     storage: Some(Storage { prefix: "flowcontrol.apiserver.k8s.io/prioritylevelconfigurations", other: None }),
     columns: &[
         NAME,
-        Column::text("Type", "Whether it is limited.", 0, |level, _| text(level, "/spec/type").into()),
-        Column::text("NominalConcurrencyShares", "Its share of what runs at once.", 0, |level, _| {
+        Column::text("Type", "Limited or Exempt.", 0, |level, _| text(level, "/spec/type").into()),
+        Column::text("NominalConcurrencyShares", "The level's share of the server's concurrency limit.", 0, |level, _| {
             number(level, "/spec/limited/nominalConcurrencyShares")
         }),
-        Column::text("Queues", "How many there are.", 0, |level, _| {
+        Column::text("Queues", "The number of queues.", 0, |level, _| {
             number(level, "/spec/limited/limitResponse/queuing/queues")
         }),
-        Column::text("HandSize", "Queues that a flow may use.", 0, |level, _| {
+        Column::text("HandSize", "The number of queues that one flow may use.", 0, |level, _| {
             number(level, "/spec/limited/limitResponse/queuing/handSize")
         }),
-        Column::text("QueueLengthLimit", "Most requests that wait in one.", 0, |level, _| {
+        Column::text("QueueLengthLimit", "The maximum number of requests waiting in one queue.", 0, |level, _| {
             number(level, "/spec/limited/limitResponse/queuing/queueLengthLimit")
         }),
         AGE,
@@ -93,7 +95,7 @@ pub static PRIORITY_LEVEL_CONFIGURATION: Kind = Kind {
         prepare_update,
         validate: |level, errors| {
             validate::level(level, errors);
-            // Of the exempt one only its shares may be set.
+            // The exempt level is not fixed, because its shares may be changed.
             let expected = defaults::level(meta::name(level)).filter(|_| meta::name(level) != defaults::EXEMPT);
             fixed(level, expected, errors);
         },
@@ -102,13 +104,13 @@ pub static PRIORITY_LEVEL_CONFIGURATION: Kind = Kind {
     ..Kind::STORED
 };
 
-/// Their group.
+/// The API group of both kinds.
 pub const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 
-/// The condition that a schema's priority level is missing.
+/// The condition type that reports a missing priority level.
 pub const DANGLING: &str = "Dangling";
 
-/// The priority level of a schema.
+/// Returns the name of a FlowSchema's priority level.
 #[must_use]
 pub fn level(schema: &Value) -> &str {
     text(schema, "/spec/priorityLevelConfiguration/name")
@@ -146,7 +148,7 @@ fn default_level(level: &mut Value) {
     }
 }
 
-/// Two of each kind are always there and always the same, so that there is a place for every request.
+/// Rejects changes to the spec of a mandatory object. These objects guarantee that every request has a priority level.
 fn fixed(object: &Value, expected: Option<Value>, errors: &mut Errors) {
     let Some(expected) = expected.filter(|_| defaults::is_mandatory(meta::name(object))) else { return };
     if object.get("spec") != Some(&expected["spec"]) {

@@ -1,6 +1,6 @@
-//! HorizontalPodAutoscaler: how many pods there are to be, by what they do. Stored as version 2; version 1 is a view of it (`v1`).
-//! Spec:
-//! <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/>.
+//! HorizontalPodAutoscaler. It is stored as v2; the `v1` module converts to and from v1.
+//!
+//! See <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/>.
 
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
@@ -41,8 +41,8 @@ pub static HORIZONTAL_POD_AUTOSCALER_V1: Kind = Kind {
     }),
     columns: &[
         NAME,
-        Column::text("Reference", "What is scaled.", 0, |one, _| reference(one).into()),
-        Column::text("Targets", "What its pods are to use.", 0, |one, _| v1::targets(one).into()),
+        Column::text("Reference", "The scaled object.", 0, |one, _| reference(one).into()),
+        Column::text("Targets", "Current and target CPU utilization.", 0, |one, _| v1::targets(one).into()),
         COLUMNS[3],
         COLUMNS[4],
         COLUMNS[5],
@@ -57,7 +57,8 @@ pub static HORIZONTAL_POD_AUTOSCALER_V1: Kind = Kind {
     ..BASE
 };
 
-/// HorizontalPodAutoscaler of autoscaling/v2beta2, which Kubernetes dropped with 1.26 and charts still name. Its fields are those of version 2.
+/// HorizontalPodAutoscaler of autoscaling/v2beta2, which Kubernetes removed in 1.26 but some charts still use. It has
+/// the fields of v2.
 pub static HORIZONTAL_POD_AUTOSCALER_V2BETA2: Kind = Kind {
     version: "v2beta2",
     storage: Some(Storage {
@@ -103,18 +104,18 @@ const PREFIX: &str = "autoscaling/horizontalpodautoscalers";
 
 const COLUMNS: &[Column] = &[
     NAME,
-    Column::text("Reference", "What is scaled.", 0, |one, _| reference(one).into()),
-    Column::text("Targets", "What its pods do, and what they are to do.", 0, |one, _| targets(one).into()),
-    Column::text("MinPods", "Fewest pods.", 0, least),
-    Column::text("MaxPods", "Most pods.", 0, |one, _| count(one, "/spec/maxReplicas").into()),
-    Column::text("Replicas", "How many there are.", 0, |one, _| count(one, "/status/currentReplicas").into()),
+    Column::text("Reference", "The scaled object.", 0, |one, _| reference(one).into()),
+    Column::text("Targets", "Current and target values of the metrics.", 0, |one, _| targets(one).into()),
+    Column::text("MinPods", "The minimum number of replicas.", 0, least),
+    Column::text("MaxPods", "The maximum number of replicas.", 0, |one, _| count(one, "/spec/maxReplicas").into()),
+    Column::text("Replicas", "The current number of replicas.", 0, |one, _| count(one, "/status/currentReplicas").into()),
     AGE,
 ];
 
-/// Targets that a row shows.
+/// Maximum number of targets shown in a cell.
 const SHOWN: usize = 2;
 
-/// What pods are to use of their CPUs where nothing else is said, in percent.
+/// Default target CPU utilization, in percent.
 const USUAL_UTILIZATION: i64 = 80;
 
 fn least(one: &Value, _: Timestamp) -> Value {
@@ -136,7 +137,7 @@ fn targets(one: &Value) -> String {
     }
 }
 
-/// One metric: what it is, and what it is to be.
+/// Formats one metric as `current/target`.
 fn target(spec: &Value, status: Option<&Value>) -> String {
     let Some((field, _)) = SOURCES.iter().find(|(_, sort)| *sort == text(spec, "/type")) else {
         return "<unknown type>".to_owned();
@@ -156,7 +157,7 @@ fn target(spec: &Value, status: Option<&Value>) -> String {
     if is_resource { format!("{}: {pair}", text(&spec[field], "/name")) } else { pair }
 }
 
-/// Where a metric comes from: the field, and its type.
+/// Metric sources, as field name and `type` value.
 const SOURCES: &[(&str, &str)] = &[
     ("containerResource", "ContainerResource"),
     ("external", "External"),
@@ -187,7 +188,7 @@ fn default(one: &mut Value) {
     fill("scaleDown", json!([policy("Percent", 100)]), None);
 }
 
-/// The metric of how busy the pods' CPUs are.
+/// Builds a CPU utilization metric.
 fn usage(percent: i64) -> Value {
     let target = json!({ "type": "Utilization", "averageUtilization": percent });
     json!({ "type": "Resource", "resource": { "name": "cpu", "target": target } })
@@ -207,7 +208,7 @@ fn counts(one: &Value, errors: &mut Errors) {
     not_negative(one, &status, "desiredReplicas", errors);
 }
 
-/// An object that is made if it is missing.
+/// Returns the object at `key`, creating it if it is missing.
 fn object<'a>(value: &'a mut Value, key: &str) -> Option<&'a mut Map<String, Value>> {
     child(value, key)
 }

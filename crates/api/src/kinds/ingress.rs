@@ -1,6 +1,6 @@
-//! Ingress: which requests from outside go to which Service. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/service-resources/ingress-v1/>.
-//! As in Kubernetes an ingress controller of the user's own acts on it.
+//! Ingress: routes external HTTP requests to Services. An ingress controller implements it.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/service-resources/ingress-v1/>.
 
 mod validate;
 
@@ -47,31 +47,31 @@ const TYPE: &str = "io.k8s.api.networking.v1.Ingress";
 
 const COLUMNS: &[Column] = &[
     NAME,
-    Column::text("Class", "The class that acts on it.", 0, |ingress, _| {
+    Column::text("Class", "The ingress class.", 0, |ingress, _| {
         match text(ingress, "/spec/ingressClassName") {
             "" => NONE.into(),
             class => class.into(),
         }
     }),
-    Column::text("Hosts", "Hosts that its rules are about.", 0, |ingress, _| hosts(ingress).into()),
-    Column::text("Address", "Where it is reached.", 0, |ingress, _| address(ingress).into()),
-    Column::text("Ports", "Ports that it is reached at.", 0, |ingress, _| match items(ingress, "/spec/tls") {
+    Column::text("Hosts", "The hosts that the rules match.", 0, |ingress, _| hosts(ingress).into()),
+    Column::text("Address", "The addresses of the load balancer.", 0, |ingress, _| address(ingress).into()),
+    Column::text("Ports", "The exposed ports.", 0, |ingress, _| match items(ingress, "/spec/tls") {
         [] => "80".into(),
         _ => "80, 443".into(),
     }),
     AGE,
 ];
 
-/// The class was named by this annotation before there was a field.
+/// The annotation that named the class before `spec.ingressClassName` existed.
 pub const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 
-/// Hosts shown of many.
+/// Maximum number of hosts shown in a cell.
 const HOSTS_SHOWN: usize = 3;
 
-/// Characters shown of addresses, the dots included.
+/// Maximum width of the Address cell, including the ellipsis.
 const ADDRESS_SHOWN: usize = 16;
 
-/// As kubectl shows them: three, and how many more rules there are.
+/// Formats hosts as kubectl does: the first three and the number of further rules.
 fn hosts(ingress: &Value) -> String {
     let rules = items(ingress, "/spec/rules");
     let named = rules.iter().enumerate().map(|(index, rule)| (index + 1, text(rule, "/host")));

@@ -1,5 +1,6 @@
-//! IngressClass: which controller acts on Ingresses that name it. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/service-resources/ingress-class-v1/>.
+//! IngressClass: names the controller that implements the Ingresses of a class.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/service-resources/ingress-class-v1/>.
 
 use serde_json::Value;
 
@@ -33,25 +34,25 @@ pub static INGRESS_CLASS: Kind = Kind {
     indexes: OWNER_INDEXES,
     columns: &[
         NAME,
-        Column::text("Controller", "Who acts on its Ingresses.", 0, |class, _| text(class, "/spec/controller").into()),
-        Column::text("Parameters", "Where its settings are.", 0, |class, _| parameters(class).into()),
+        Column::text("Controller", "The controller that implements the class.", 0, |class, _| text(class, "/spec/controller").into()),
+        Column::text("Parameters", "The resource that configures the class.", 0, |class, _| parameters(class).into()),
         AGE,
     ],
     hooks: Hooks { default, prepare_create, prepare_update, validate, validate_update, ..Hooks::NONE },
 };
 
-/// On the class of Ingresses that name none.
+/// The annotation that marks the default class.
 pub const DEFAULT_ANNOTATION: &str = "ingressclass.kubernetes.io/is-default-class";
 
-/// The class that a cluster makes for itself.
+/// The name of the built-in IngressClass.
 pub const OWN: &str = "mesh";
 
-/// Who acts on Ingresses of that class.
+/// The controller name of the built-in IngressClass.
 pub const OWN_CONTROLLER: &str = "mesh.dev/ingress";
 
 const SPEC: Path<'static> = Path::new("spec");
 
-/// Characters of a controller's name.
+/// Maximum length of a controller name.
 const CONTROLLER_MAX: usize = 250;
 
 const SCOPES: &[&str] = &["Cluster", "Namespace"];
@@ -113,7 +114,7 @@ fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     }
 }
 
-/// A name within a domain: `example.com/controller`.
+/// Validates a domain-prefixed path such as `example.com/controller`.
 fn check_prefixed(name: &str, path: &Path<'_>, errors: &mut Errors) {
     const SHAPE: &str = "must be a domain-prefixed path (such as \"acme.io/foo\")";
     const FORMAT: &str = r"Invalid path (regex used for validation is '[A-Za-z0-9/\-._~%!$&'()*+,;=:]+')";
@@ -130,7 +131,7 @@ fn check_prefixed(name: &str, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// A reference to an object by group, kind and name.
+/// Validates a reference to an object by group, kind and name.
 pub(super) fn check_reference(reference: &Value, path: &Path<'_>, errors: &mut Errors) {
     let group = text(reference, "/apiGroup");
     if !group.is_empty() {
@@ -162,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_class_names_a_controller_and_settings() {
+    fn validates_controller_and_parameters() {
         check(json!({ "controller": "example.com/a" }), &[]);
         check(json!({}), &["spec.controller: Required value"]);
         check(

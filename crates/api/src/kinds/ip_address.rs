@@ -1,5 +1,6 @@
-//! IPAddress: an address of a Service range that is taken, and by whom. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/ip-address-v1/>.
+//! IPAddress: an allocated Service IP and the object that uses it.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/ip-address-v1/>.
 
 use std::net::IpAddr;
 
@@ -37,7 +38,7 @@ pub static IP_ADDRESS: Kind = Kind {
 
 const PARENT_FIELDS: &[SelectableField] = &[];
 
-const PARENT: Column = Column::text("ParentRef", "What uses it.", 0, |address, _| parent(address).into());
+const PARENT: Column = Column::text("ParentRef", "The object that uses the address.", 0, |address, _| parent(address).into());
 
 fn parent(address: &Value) -> String {
     if address.pointer("/spec/parentRef").is_none_or(Value::is_null) {

@@ -1,8 +1,9 @@
-//! Job: pods that are to end. Its row, its defaults, and the selector that is made for it.
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/job-v1/>.
+//! Job: its registry entry, defaults and generated selector. Feature gates that are off by default are not implemented.
 //!
-//! Its parts: [`indexes`], `validate` (the spec, which CronJobs have too), `policy` (of failure and of success),
-//! `update` (what may change), `status`. Leaves out gates that are off by default.
+//! `validate` checks the spec (shared with CronJob), `policy` the failure and success policies, `update` immutability,
+//! and `status` status updates.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/job-v1/>.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -64,63 +65,63 @@ pub static JOB: Kind = Kind {
 
 const TYPE: &str = "io.k8s.api.batch.v1.Job";
 
-/// Label and selector of a Job's pods: its UID.
+/// The pod label that holds the Job's UID. The generated selector matches it.
 pub const CONTROLLER_UID: &str = "batch.kubernetes.io/controller-uid";
 
-/// Label of a Job's pods: its name.
+/// The pod label that holds the Job's name.
 pub const JOB_NAME: &str = "batch.kubernetes.io/job-name";
 
-/// What the two were called before, and still are.
+/// The legacy names of these two labels, which are still set.
 const LEGACY: [&str; 2] = ["controller-uid", "job-name"];
 
-/// Finalizer that keeps a pod until its end is counted.
+/// The finalizer that keeps a pod until the Job has counted its result.
 pub const TRACKING: &str = "batch.kubernetes.io/job-tracking";
 
-/// Annotation and label that tell a pod's index.
+/// The annotation and label that hold a pod's completion index.
 pub const INDEX: &str = "batch.kubernetes.io/job-completion-index";
 
-/// Annotation that tells how often the pods of an index have failed before.
+/// The annotation that holds the number of earlier failures of a pod's index.
 pub const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
 
-/// Annotation that tells how many more of their failures did not count.
+/// The annotation that holds the number of ignored failures of a pod's index.
 pub const INDEX_IGNORED: &str = "batch.kubernetes.io/job-index-ignored-failure-count";
 
-/// Who looks after a Job that says nothing else.
+/// The `managedBy` value of the built-in Job controller, which is the default.
 pub const MANAGER: &str = "kubernetes.io/job-controller";
 
-/// Failures after which a Job is given up.
+/// Default `backoffLimit`.
 const BACKOFF_LIMIT: i64 = 6;
 
-/// Completions above which much parallelism is worth a warning.
+/// Completions above which high parallelism causes a warning.
 const MANY_COMPLETIONS: i64 = 100_000;
 
-/// Parallelism that is much.
+/// The parallelism threshold of that warning.
 const MANY_PARALLEL: i64 = 10_000;
 
 const COLUMNS: &[Column] = &[
     NAME,
-    Column::text("Status", "How it stands.", 0, |job, _| state(job).into()),
-    Column::text("Completions", "Pods that succeeded, of those wanted.", 0, |job, _| completions(job).into()),
-    Column::text("Duration", "Time from its start to its end, or until now.", 0, |job, now| duration(job, now).into()),
+    Column::text("Status", "The state of the Job.", 0, |job, _| state(job).into()),
+    Column::text("Completions", "Succeeded pods out of the desired number.", 0, |job, _| completions(job).into()),
+    Column::text("Duration", "Time from start to completion, or until now.", 0, |job, now| duration(job, now).into()),
     AGE,
     CONTAINERS,
     IMAGES,
     SELECTOR,
 ];
 
-/// Whether a condition holds.
+/// Returns whether the Job has this condition with status `True`.
 #[must_use]
 pub fn is(job: &Value, condition: &str) -> bool {
     condition::holds(job, condition)
 }
 
-/// Whether it has ended, one way or the other.
+/// Returns whether the Job has completed or failed.
 #[must_use]
 pub fn is_finished(job: &Value) -> bool {
     is(job, "Complete") || is(job, "Failed")
 }
 
-/// Whether each completion has a number.
+/// Returns whether the completion mode is `Indexed`.
 #[must_use]
 pub fn is_indexed(job: &Value) -> bool {
     text(job, "/spec/completionMode") == "Indexed"
@@ -168,7 +169,7 @@ fn default(job: &mut Value) {
     }
 }
 
-/// Defaults of a spec that also a template has: those of its pods and of its policy.
+/// Applies the defaults shared with CronJob's Job template: those of the pod template and the pod failure policy.
 pub(super) fn default_spec(spec: &mut Value) {
     if let Some(template) = spec.get_mut("template") {
         super::pod::template::default(template);
@@ -183,7 +184,7 @@ pub(super) fn default_spec(spec: &mut Value) {
     }
 }
 
-/// A Job without labels has those of its pods.
+/// Copies the pod template's labels to a Job that has none.
 fn label(job: &mut Value) {
     let labels = job.pointer("/spec/template/metadata/labels").filter(|labels| labels.is_object()).cloned();
     if let Some(labels) = labels.filter(|_| meta::labels(job).next().is_none()) {
@@ -199,7 +200,8 @@ fn prepare_create(job: &mut Value, _: &Ctx) {
     workload::prepare_create(job, json!({}));
 }
 
-/// Makes the selector and labels by which pods are this Job's only. What a person says is left for the checks.
+/// Generates the selector and labels that tie pods to this Job. Values set by the user are left for validation to
+/// check.
 fn select(job: &mut Value) {
     let (uid, name) = (Value::from(meta::uid(job)), Value::from(meta::name(job)));
     let Some(spec) = job.get_mut("spec") else { return };
@@ -233,7 +235,7 @@ fn warnings(job: &Value) -> Vec<String> {
     told
 }
 
-/// What is told of a name that is no label.
+/// Warns if the name is not a DNS label.
 pub(super) fn name_warnings(object: &Value) -> Vec<String> {
     let wrong = names::dns1123_label(meta::name(object));
     let why =
@@ -242,7 +244,7 @@ pub(super) fn name_warnings(object: &Value) -> Vec<String> {
     (!wrong.is_empty()).then(told).into_iter().collect()
 }
 
-/// What is told of a spec that lies at `path`.
+/// Adds the warnings for a Job spec at `path`.
 pub(super) fn spec_warnings(spec: &Value, path: &crate::field::Path<'_>, told: &mut Vec<String>) {
     let (completions, parallel) = (count(spec, "/completions"), count(spec, "/parallelism"));
     if text(spec, "/completionMode") == "Indexed" && completions > MANY_COMPLETIONS && parallel > MANY_PARALLEL {

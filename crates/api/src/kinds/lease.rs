@@ -43,12 +43,12 @@ pub static LEASE: Kind = Kind {
 };
 
 const HOLDER: Column =
-    Column::text("Holder", "Who holds it.", 0, |object, _| text(object, "/spec/holderIdentity").into());
+    Column::text("Holder", "The identity of the current holder.", 0, |object, _| text(object, "/spec/holderIdentity").into());
 
 const SPEC: Path<'static> = Path::new("spec");
 
-/// Fields of coordinated leader election: nobody here elects leaders for others, so they are not taken from clients, as upstream has it
-/// unless that feature is on.
+/// Fields of coordinated leader election, which is not implemented. They are dropped, as upstream does when the feature
+/// is off.
 const COORDINATED: [&str; 2] = ["strategy", "preferredHolder"];
 
 const STRATEGIES: &[&str] = &["OldestEmulationVersion"];
@@ -57,7 +57,7 @@ fn prepare_create(lease: &mut Value, _: &Ctx) {
     prepare_update(lease, &Value::Null);
 }
 
-/// What the old one has may be kept or changed.
+/// Drops those fields unless the stored Lease already has them.
 fn prepare_update(lease: &mut Value, old: &Value) {
     let Some(spec) = lease.get_mut("spec").and_then(Value::as_object_mut) else { return };
     for field in COORDINATED.iter().filter(|field| old.pointer(&format!("/spec/{field}")).is_none_or(Value::is_null)) {
@@ -81,7 +81,7 @@ fn validate(lease: &Value, errors: &mut Errors) {
     }
 }
 
-/// Of Kubernetes' own, or somebody's with a domain. The path is upstream's, one `strategy` too many.
+/// Accepts a built-in strategy or a domain-prefixed one. The doubled `strategy` in the path matches upstream.
 fn validate_strategy(strategy: &str, errors: &mut Errors) {
     let field = SPEC.child("strategy");
     let path = field.child("strategy");

@@ -1,5 +1,6 @@
-//! LimitRange: what single pods and containers of a namespace may ask for. How it acts on a pod is in [`crate::limits`]. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/policy-resources/limit-range-v1/>.
+//! LimitRange: per-pod and per-container resource constraints in a namespace. [`crate::limits`] enforces them.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/policy-resources/limit-range-v1/>.
 
 use std::collections::BTreeSet;
 
@@ -43,10 +44,10 @@ pub static LIMIT_RANGE: Kind = Kind {
 
 const TYPES: &[&str] = &["Pod", "Container", "PersistentVolumeClaim"];
 
-/// The amounts of an item, by its fields.
+/// The fields of a limit item that hold resource lists.
 const PARTS: [&str; 5] = ["max", "min", "default", "defaultRequest", "maxLimitRequestRatio"];
 
-/// Containers that say nothing may use the most there is, and ask for what they may use, else for the least.
+/// For containers, `default` defaults to `max`, and `defaultRequest` to `default` or else `min`.
 fn default(range: &mut Value) {
     let limits = range.pointer_mut("/spec/limits").and_then(Value::as_array_mut);
     for item in limits.into_iter().flatten().filter(|item| text(item, "/type") == "Container") {
@@ -112,8 +113,8 @@ fn names(kind: &str, item: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// How the amounts of one resource stand to each other: lesser part, its word, greater part, its word, the part to blame,
-/// and the one whose amount is shown.
+/// Ordering constraints for one resource: lower field and its label, upper field and its label, the field to report,
+/// and the field whose value is shown.
 const ORDER: [(&str, &str, &str, &str, &str, &str); 6] = [
     ("min", "min value", "max", "max value", "min", "min"),
     ("min", "min value", "defaultRequest", "default request value", "defaultRequest", "defaultRequest"),
@@ -143,7 +144,7 @@ fn amounts(item: &Value, name: &str, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-// Upstream divides so, and clients see the digits.
+// Divide exactly as upstream does, because the digits appear in the message.
 fn ratio(item: &Value, name: &str, path: &Path<'_>, errors: &mut Errors) {
     let amount = |part: &str| item.get(part)?.get(name).and_then(|amount| Quantity::from_json(amount).ok());
     let Some(ratio) = amount("maxLimitRequestRatio") else { return };
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn containers_are_given_what_is_left_open() {
+    fn applies_container_defaults() {
         let mut range = json!({ "spec": { "limits": [{ "type": "Container", "max": { "cpu": "2" }, "min": { "memory": "1Mi" } }] } });
         default(&mut range);
         let item = &range["spec"]["limits"][0];
@@ -183,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn amounts_are_in_order() {
+    fn validates_order_of_amounts() {
         check(json!({ "type": "Container", "max": { "cpu": "2" }, "min": { "cpu": "1" } }), &[]);
         check(
             json!({ "type": "Container", "max": { "cpu": "1" }, "min": { "cpu": "2" } }),

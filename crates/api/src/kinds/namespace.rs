@@ -55,12 +55,12 @@ const STATUS: Subresource = Subresource {
     ..FINALIZE
 };
 
-const PHASE: Column = Column::text("Status", "Phase of its life.", 0, |object, _| text(object, "/status/phase").into());
+const PHASE: Column = Column::text("Status", "The phase of the namespace.", 0, |object, _| text(object, "/status/phase").into());
 
-/// The finalizer that the namespace controller takes off.
+/// The finalizer that the namespace controller removes.
 pub const FINALIZER: &str = "kubernetes";
 
-/// Label by which selectors find a namespace by name.
+/// The label that lets selectors match a namespace by name.
 pub const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
 /// Finalizers that need no domain.

@@ -1,5 +1,6 @@
-//! NetworkPolicy: who may talk to whom. Each node enforces it for its own pods. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/policy-resources/network-policy-v1/>.
+//! NetworkPolicy: the allowed traffic to and from pods. Each node enforces it for its own pods.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/policy-resources/network-policy-v1/>.
 
 use std::net::IpAddr;
 
@@ -37,7 +38,7 @@ pub static NETWORK_POLICY: Kind = Kind {
     indexes: OWNER_INDEXES,
     columns: &[
         NAME,
-        Column::text("Pod-Selector", "Which pods it is about.", 0, |policy, _| chosen(policy).into()),
+        Column::text("Pod-Selector", "The pods that the policy applies to.", 0, |policy, _| chosen(policy).into()),
         AGE,
     ],
     hooks: Hooks { default, prepare_create, prepare_update, validate, ..Hooks::NONE },
@@ -162,7 +163,7 @@ fn check_block(block: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// Whether a range is a part of another, and not all of it.
+/// Returns whether one CIDR is a strict subset of another.
 fn is_within((address, bits): (IpAddr, u8), (whole, whole_bits): (IpAddr, u8)) -> bool {
     let first = |bits_of: u128, width: u32| bits_of.checked_shr(width - u32::from(whole_bits)).unwrap_or_default();
     let same = match (address, whole) {
@@ -180,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn directions_follow_from_the_rules() {
+    fn defaults_policy_types_from_rules() {
         let check = |spec: Value, expect: Value| {
             let mut policy = json!({ "spec": spec });
             NETWORK_POLICY.default(&mut policy);
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_are_sound() {
+    fn validates_rules() {
         let check = |rule: Value, expect: &[&str]| {
             let mut policy = json!({ "spec": { "podSelector": {}, "ingress": [rule] } });
             NETWORK_POLICY.default(&mut policy);

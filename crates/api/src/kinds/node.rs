@@ -12,10 +12,10 @@ use super::{
 };
 use crate::{address, condition};
 
-/// Annotation that names the member that a Node belongs to.
+/// The annotation that holds the ID of the cluster member behind a Node.
 pub const MEMBER_ID: &str = "mesh.dev/node-id";
 
-/// Annotation of a Node that a cloud-controller-manager looks after.
+/// The annotation on a Node that a cloud-controller-manager manages.
 pub const CLOUD_PROVIDER: &str = "mesh.dev/cloud-provider";
 
 /// Core v1 Node.
@@ -43,10 +43,10 @@ pub static NODE: Kind = Kind {
     indexes: OWNER_INDEXES,
     columns: &[
         NAME,
-        Column::text("Status", "Whether it takes pods.", 0, |object, _| status(object).into()),
-        Column::text("Roles", "Roles by its labels.", 0, |object, _| roles(object).into()),
+        Column::text("Status", "Whether the node is ready and schedulable.", 0, |object, _| status(object).into()),
+        Column::text("Roles", "The roles from the node's labels.", 0, |object, _| roles(object).into()),
         AGE,
-        Column::text("Version", "Version of its kubelet.", 0, |object, _| text(object, KUBELET_VERSION).into()),
+        Column::text("Version", "The kubelet version.", 0, |object, _| text(object, KUBELET_VERSION).into()),
         Column::text("Internal-IP", "First internal address.", 1, |object, _| address(object, "InternalIP").into()),
         Column::text("External-IP", "First external address.", 1, |object, _| address(object, "ExternalIP").into()),
         Column::text("OS-Image", "Operating system.", 1, |object, _| {
@@ -147,7 +147,7 @@ fn or_unknown(value: &str) -> Value {
     if value.is_empty() { UNKNOWN } else { value }.into()
 }
 
-/// The old single range and the list of ranges tell the same.
+/// Fills in `podCIDR` from `podCIDRs`, or the reverse.
 fn default(node: &mut Value) {
     let first = items(node, "/spec/podCIDRs").first().cloned();
     let single = text(node, "/spec/podCIDR").to_owned();
@@ -167,7 +167,7 @@ fn prepare_update(new: &mut Value, old: &Value) {
     drop_config(new, old);
 }
 
-/// Configuration of kubelets through the API is no more: what says so is not taken, unless it was there before.
+/// Dynamic kubelet configuration was removed upstream. Drops its fields unless the stored Node already has them.
 fn drop_config(new: &mut Value, old: &Value) {
     for (part, field) in [("spec", "configSource"), ("status", "config")] {
         let before = old.get(part).and_then(|part| part.get(field)).is_some_and(|field| !field.is_null());

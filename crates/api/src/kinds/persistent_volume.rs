@@ -1,6 +1,6 @@
-//! PersistentVolume: storage of the cluster. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/persistent-volume-v1/>; its checks are in
-//! `validate`.
+//! PersistentVolume.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/persistent-volume-v1/>.
 
 use serde_json::{Value, json};
 
@@ -57,52 +57,52 @@ pub static PERSISTENT_VOLUME: Kind = Kind {
     },
 };
 
-/// Annotation: a claim was chosen for it here, not by its author.
+/// The annotation that marks a binding made by the controller rather than by a user.
 pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 
-/// Annotation: who made it.
+/// The annotation that names the provisioner.
 pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 
-/// Finalizer: it is bound to a claim.
+/// The finalizer that protects a bound volume from deletion.
 pub const PROTECTION: &str = "kubernetes.io/pv-protection";
 
-/// Finalizer: what it holds is to be removed before it is forgotten.
+/// The finalizer that keeps a volume until its data is deleted.
 pub const REMOVE_DATA: &str = "external-provisioner.volume.kubernetes.io/finalizer";
 
 const COLUMNS: &[Column] = &[
     NAME,
-    Column::text("Capacity", "How much it holds.", 0, |volume, _| amount(volume, "/spec/capacity/storage").into()),
-    Column::text("Access Modes", "How it can be mounted.", 0, |volume, _| {
+    Column::text("Capacity", "The storage capacity.", 0, |volume, _| amount(volume, "/spec/capacity/storage").into()),
+    Column::text("Access Modes", "The access modes.", 0, |volume, _| {
         modes::shown(volume, "/spec/accessModes").into()
     }),
-    Column::text("Reclaim Policy", "What becomes of it after its claim.", 0, |volume, _| {
+    Column::text("Reclaim Policy", "What happens to the volume when its claim is deleted.", 0, |volume, _| {
         text(volume, "/spec/persistentVolumeReclaimPolicy").into()
     }),
-    Column::text("Status", "Whether a claim has it.", 0, |volume, _| phase(volume).into()),
-    Column::text("Claim", "The claim that has it, or is to have it.", 0, |volume, _| claim(volume).into()),
-    Column::text("StorageClass", "Its class.", 0, |volume, _| fit::class(volume).unwrap_or_default().into()),
-    Column::text("VolumeAttributesClass", "Its class of attributes.", 0, |volume, _| {
+    Column::text("Status", "The phase of the volume.", 0, |volume, _| phase(volume).into()),
+    Column::text("Claim", "The claim that the volume is bound to or reserved for.", 0, |volume, _| claim(volume).into()),
+    Column::text("StorageClass", "The storage class.", 0, |volume, _| fit::class(volume).unwrap_or_default().into()),
+    Column::text("VolumeAttributesClass", "The volume attributes class.", 0, |volume, _| {
         said(volume, "/spec/volumeAttributesClassName").into()
     }),
-    Column::text("Reason", "Why it is in this state.", 0, |volume, _| text(volume, "/status/reason").into()),
+    Column::text("Reason", "The reason for the current phase.", 0, |volume, _| text(volume, "/status/reason").into()),
     AGE,
-    Column::text("VolumeMode", "Whether it is a file system or a device.", 1, |volume, _| {
+    Column::text("VolumeMode", "Filesystem or Block.", 1, |volume, _| {
         said(volume, "/spec/volumeMode").into()
     }),
 ];
 
-/// An amount as kubectl shows it; nothing said is nothing there.
+/// Formats a quantity as kubectl does. A missing one is `0`.
 pub(super) fn amount(object: &Value, pointer: &str) -> String {
     let read = object.pointer(pointer).and_then(|amount| Quantity::from_json(amount).ok());
     read.map_or_else(|| "0".to_owned(), |amount| amount.to_string())
 }
 
-/// Its phase, as long as it is to stay.
+/// Returns the phase, or `Terminating` during deletion.
 pub(super) fn phase(object: &Value) -> &str {
     if meta::is_being_deleted(object) { "Terminating" } else { text(object, "/status/phase") }
 }
 
-/// What is said there; [`UNSET`] where nothing is.
+/// Returns the string at a pointer, or [`UNSET`].
 pub(super) fn said<'a>(object: &'a Value, pointer: &str) -> &'a str {
     object.pointer(pointer).and_then(Value::as_str).unwrap_or(UNSET)
 }
@@ -131,7 +131,7 @@ fn prepare_create(volume: &mut Value, ctx: &Ctx) {
     volume["status"] = json!({ "phase": PENDING, "lastPhaseTransitionTime": meta::time(ctx.now) });
 }
 
-/// Another phase begins now, unless whoever says so says when.
+/// Sets `lastPhaseTransitionTime` when the phase changes, unless the client supplied a new time.
 fn stamp(new: &mut Value, old: &Value, ctx: &Ctx) {
     let told = |volume: &Value| volume.pointer("/status/lastPhaseTransitionTime").cloned().unwrap_or_default();
     let same_phase = text(new, "/status/phase") == text(old, "/status/phase");

@@ -1,6 +1,6 @@
-//! PersistentVolumeClaim: a wish for storage. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/persistent-volume-claim-v1/>; its checks are
-//! in `validate` and `update`.
+//! PersistentVolumeClaim: a request for storage.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/persistent-volume-claim-v1/>.
 
 use serde_json::{Map, Value, json};
 
@@ -59,45 +59,45 @@ pub static PERSISTENT_VOLUME_CLAIM: Kind = Kind {
     },
 };
 
-/// Annotation: both sides of its binding are written.
+/// The annotation set once both the claim and the volume record the binding.
 pub const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 
-/// Annotation: its volume was chosen here, not by its author.
+/// The annotation that marks a binding made by the controller rather than by a user.
 pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 
-/// Annotation: the node that its first pod will run on, chosen by the scheduler.
+/// The annotation that holds the node that the scheduler chose for the claim's first pod.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 
-/// Annotation: who is to make its volume.
+/// The annotation that names the provisioner of the claim's volume.
 pub const STORAGE_PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 
-/// As [`STORAGE_PROVISIONER`], of old.
+/// The legacy name of [`STORAGE_PROVISIONER`].
 pub const STORAGE_PROVISIONER_BETA: &str = "volume.beta.kubernetes.io/storage-provisioner";
 
-/// Finalizer: a pod uses it.
+/// The finalizer that protects a claim in use from deletion.
 pub const PROTECTION: &str = "kubernetes.io/pvc-protection";
 
 const COLUMNS: &[Column] = &[
     NAME,
-    Column::text("Status", "Whether it has a volume.", 0, |claim, _| phase(claim).into()),
-    Column::text("Volume", "The volume it has, or is to have.", 0, |claim, _| text(claim, "/spec/volumeName").into()),
-    Column::text("Capacity", "How much its volume holds.", 0, |claim, _| {
+    Column::text("Status", "The phase of the claim.", 0, |claim, _| phase(claim).into()),
+    Column::text("Volume", "The bound or requested volume.", 0, |claim, _| text(claim, "/spec/volumeName").into()),
+    Column::text("Capacity", "The capacity of the bound volume.", 0, |claim, _| {
         of_volume(claim, || amount(claim, "/status/capacity/storage")).into()
     }),
-    Column::text("Access Modes", "How its volume can be mounted.", 0, |claim, _| {
+    Column::text("Access Modes", "The access modes of the bound volume.", 0, |claim, _| {
         of_volume(claim, || modes::shown(claim, "/status/accessModes")).into()
     }),
-    Column::text("StorageClass", "Its class.", 0, |claim, _| fit::class(claim).unwrap_or_default().into()),
-    Column::text("VolumeAttributesClass", "Its class of attributes.", 0, |claim, _| {
+    Column::text("StorageClass", "The storage class.", 0, |claim, _| fit::class(claim).unwrap_or_default().into()),
+    Column::text("VolumeAttributesClass", "The volume attributes class.", 0, |claim, _| {
         said(claim, "/spec/volumeAttributesClassName").into()
     }),
     AGE,
-    Column::text("VolumeMode", "Whether it wants a file system or a device.", 1, |claim, _| {
+    Column::text("VolumeMode", "Filesystem or Block.", 1, |claim, _| {
         said(claim, "/spec/volumeMode").into()
     }),
 ];
 
-/// What is known of its volume; nothing without one.
+/// Returns the cell if the claim has a volume, otherwise an empty string.
 fn of_volume(claim: &Value, cell: impl Fn() -> String) -> String {
     if text(claim, "/spec/volumeName").is_empty() { String::new() } else { cell() }
 }
@@ -109,7 +109,7 @@ fn default(claim: &mut Value) {
     }
 }
 
-/// What the spec of a claim, or of a template of claims, leaves open.
+/// Applies defaults to the spec of a claim or claim template.
 pub(super) fn default_spec(owner: &mut Value) {
     if let Some(spec) = child(owner, "spec") {
         spec.entry("volumeMode").or_insert_with(|| FILESYSTEM.into());
@@ -131,8 +131,8 @@ fn prepare_update(new: &mut Value, old: &Value) {
     }
 }
 
-/// Sources of content that a client may not name: in another namespace; and, in the older of the two fields, of kinds that were
-/// never taken there.
+/// Drops data sources that clients may not set: a `dataSourceRef` in another namespace, and a `dataSource` of an
+/// unsupported kind.
 fn drop_sources(spec: &mut Map<String, Value>, old: Option<&Value>) {
     let had = |field: &str| old.is_some_and(|old| old.get(field).is_some_and(Value::is_object));
     let elsewhere = spec.get("dataSourceRef").is_some_and(|source| !text(source, "/namespace").is_empty());
@@ -152,7 +152,7 @@ fn drop_sources(spec: &mut Map<String, Value>, old: Option<&Value>) {
     }
 }
 
-/// Says the source in both fields where it is said in one.
+/// Copies `dataSource` to `dataSourceRef` or the reverse, if only one is set.
 fn pair_sources(spec: &mut Map<String, Value>) {
     let given = |field: &str| spec.get(field).filter(|source| source.is_object()).cloned();
     match (given("dataSource"), given("dataSourceRef")) {
@@ -172,7 +172,7 @@ fn warnings(claim: &Value) -> Vec<String> {
     told
 }
 
-/// Warnings of the spec of a claim, or of a template of claims.
+/// Adds the warnings for the spec of a claim or claim template.
 pub(super) fn spec_warnings(spec: &Value, path: &Path<'_>, told: &mut Vec<String>) {
     let path = path.child("resources");
     for part in ["requests", "limits"] {

@@ -1,9 +1,9 @@
-//! Pod: its row in the kinds table and what is peculiar to it on the way in.
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/>.
+//! Pod: its registry entry and write hooks.
 //!
-//! Its parts: [`template`] (what workload kinds share with it), `default`, `validate`, `update` (what may change),
-//! `qos`, `table` (what kubectl prints), `subresource` (`status`, `log`, ...), `deletion` (grace), [`binding`].
-//! Leaves out: admission, which needs other objects (`apiserver`); running it (`kubelet`).
+//! [`template`] has the parts shared with workload kinds. Admission is in the API server, because it needs other
+//! objects.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/>.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -63,25 +63,25 @@ pub static POD: Kind = Kind {
         validate_update: update::spec,
         validate_part: Some(update::part),
         warnings: warnings::pod,
-        // People hardly change pods, and nodes do all the time.
+        // Most pod updates come from kubelets, not from users.
         warns_again: |_, _| false,
         grace: Some(deletion::grace),
         ..Hooks::NONE
     },
 };
 
-/// Key into the type facts.
+/// The OpenAPI type name.
 const TYPE: &str = "io.k8s.api.core.v1.Pod";
 
-/// Name of the index by node; also the field label that uses it. Pods without a node are under the empty value.
+/// The index by node name, and the field selector label that uses it. Unscheduled pods have the empty value.
 pub const NODE_INDEX: &str = "spec.nodeName";
 
-/// Name of the index by the claims that a pod uses: `<namespace>/<name>`.
+/// The index by the PersistentVolumeClaims that a pod uses, as `<namespace>/<name>`.
 pub const CLAIM_INDEX: &str = "claim";
 
 const FIELDS: &[SelectableField] = &[
     field("spec.nodeName", "spec.nodeName", &["/spec/nodeName"], ""),
-    // What clients before v1 called it.
+    // The name of the field before v1.
     field("spec.host", "spec.nodeName", &["/spec/nodeName"], ""),
     field("spec.restartPolicy", "spec.restartPolicy", &["/spec/restartPolicy"], ""),
     field("spec.schedulerName", "spec.schedulerName", &["/spec/schedulerName"], ""),
@@ -107,7 +107,7 @@ fn claims_of(pod: &Value) -> Vec<String> {
     names.map(|name| format!("{}/{name}", meta::namespace(pod))).collect()
 }
 
-/// The name of the claim that one of a pod's volumes is of: one that it names, or one that is made for it alone.
+/// Returns the name of the claim behind a pod volume: the referenced one, or the generated one of an ephemeral volume.
 #[must_use]
 pub fn claim_name(pod: &Value, volume: &Value) -> Option<String> {
     if let Some(claim) = volume.pointer("/persistentVolumeClaim/claimName").and_then(Value::as_str) {
@@ -117,36 +117,36 @@ pub fn claim_name(pod: &Value, volume: &Value) -> Option<String> {
     made.then(|| ephemeral_claim(meta::name(pod), text(volume, "/name")))
 }
 
-/// The name of the claim that is made for an ephemeral volume of a pod.
-/// Spec: <https://kubernetes.io/docs/concepts/storage/ephemeral-volumes/#persistentvolumeclaim-naming>.
+/// Returns the name of the claim generated for an ephemeral volume. See
+/// <https://kubernetes.io/docs/concepts/storage/ephemeral-volumes/#persistentvolumeclaim-naming>.
 #[must_use]
 pub fn ephemeral_claim(pod: &str, volume: &str) -> String {
     format!("{pod}-{volume}")
 }
 
-/// Has it ended for good, by itself?
+/// Returns whether the pod's phase is `Succeeded` or `Failed`.
 #[must_use]
 pub fn is_terminal(pod: &Value) -> bool {
     matches!(text(pod, "/status/phase"), "Succeeded" | "Failed")
 }
 
-/// Makes a condition say this. Its `lastTransitionTime` is `now` where the status is another than before.
+/// Sets a pod condition. `lastTransitionTime` becomes `now` if the status changed.
 pub fn set_condition(pod: &mut Value, condition: Condition<'_>, now: Timestamp) {
     condition::set_in(pod, condition.to_json(), now);
 }
 
-/// What a pod's condition says.
+/// A pod condition.
 #[derive(Clone, Copy, Debug)]
 pub struct Condition<'a> {
-    /// Which one: `PodScheduled`, `DisruptionTarget`, ...
+    /// The condition type, such as `PodScheduled` or `DisruptionTarget`.
     pub r#type: &'a str,
     /// `True`, `False` or `Unknown`.
     pub status: &'a str,
-    /// A word for machines; may be empty.
+    /// A machine-readable reason; may be empty.
     pub reason: &'a str,
-    /// For people; may be empty.
+    /// A human-readable message; may be empty.
     pub message: &'a str,
-    /// The pod's generation that it speaks of; 0 says nothing of it.
+    /// The pod generation that the condition refers to; 0 omits the field.
     pub observed_generation: i64,
 }
 
@@ -165,7 +165,7 @@ impl Condition<'_> {
     }
 }
 
-/// Why a pod with scheduling gates is not scheduled.
+/// The condition of a pod that has scheduling gates.
 const GATED: Condition<'static> = Condition {
     r#type: "PodScheduled",
     status: "False",
@@ -184,7 +184,7 @@ fn prepare_create(pod: &mut Value, _: &Ctx) {
     meta::set_generation(pod, 1);
 }
 
-/// Fields of the spec that admission set; who writes a pod back without them means no harm.
+/// Spec fields set by admission. They are restored if an update omits them.
 const ADMITTED: [&str; 2] = ["priority", "preemptionPolicy"];
 
 fn prepare_update(new: &mut Value, old: &Value) {
@@ -199,7 +199,7 @@ fn prepare_update(new: &mut Value, old: &Value) {
     count_generation(new, old);
 }
 
-/// A changed spec is a new generation.
+/// Increments the generation if the spec changed.
 fn count_generation(new: &mut Value, old: &Value) {
     if new.get("spec") != old.get("spec") {
         meta::set_generation(new, meta::generation(old) + 1);
@@ -208,7 +208,7 @@ fn count_generation(new: &mut Value, old: &Value) {
 
 fn validate(pod: &Value, errors: &mut Errors) {
     validate::pod(pod, errors);
-    // Only what is stored has a version.
+    // Only stored objects have a resource version.
     if meta::resource_version(pod).is_empty() {
         validate::new(pod, errors);
     }

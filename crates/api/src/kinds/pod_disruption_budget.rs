@@ -1,6 +1,6 @@
-//! PodDisruptionBudget: how many pods of a set may be taken away on purpose at a time. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/policy-resources/pod-disruption-budget-v1/>.
-//! Leaves out policy/v1beta1, which is served no longer.
+//! PodDisruptionBudget: limits concurrent voluntary disruptions of a set of pods. policy/v1beta1 is no longer served.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/policy-resources/pod-disruption-budget-v1/>.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -47,37 +47,37 @@ const TYPE: &str = "io.k8s.api.policy.v1.PodDisruptionBudget";
 
 const COLUMNS: &[Column] = &[
     NAME,
-    Column::text("Min Available", "Pods that must stay healthy.", 0, |budget, _| bound(budget, "/spec/minAvailable")),
-    Column::text("Max Unavailable", "Pods that need not be healthy.", 0, |budget, _| {
+    Column::text("Min Available", "The minimum number of pods that must be available.", 0, |budget, _| bound(budget, "/spec/minAvailable")),
+    Column::text("Max Unavailable", "The maximum number of pods that may be unavailable.", 0, |budget, _| {
         bound(budget, "/spec/maxUnavailable")
     }),
-    number("Allowed Disruptions", "Pods that may be evicted now.", |budget, _| {
+    number("Allowed Disruptions", "The number of pods that may be evicted now.", |budget, _| {
         count(budget, "/status/disruptionsAllowed").into()
     }),
     AGE,
 ];
 
-/// Condition that says whether a pod may be evicted now.
+/// The condition type that reports whether a pod may be evicted now.
 pub const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 
-/// Its reason where the controller could not find out.
+/// The condition's reason if the controller could not compute the budget.
 pub const SYNC_FAILED: &str = "SyncFailed";
 
-/// What becomes of pods that are not ready.
+/// The valid values of `unhealthyPodEvictionPolicy`.
 const UNHEALTHY: &[&str] = &["AlwaysAllow", "IfHealthyBudget"];
 
-/// Numbers of the status, none of them ever left out but the generation.
+/// The status counters, which are always serialized.
 const COUNTS: &[&str] = &["disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods"];
 
-/// The pods it protects: none without a selector, all of the namespace under an empty one. A selector that cannot be read
-/// protects nothing.
+/// Returns whether the budget covers a pod. A missing or invalid selector matches no pods; an empty one matches all
+/// pods in the namespace.
 #[must_use]
 pub fn selects(budget: &Value, pod: &Value) -> bool {
     let labels: Vec<(&str, &str)> = meta::labels(pod).collect();
     workload::selector(budget).matches(&labels)
 }
 
-/// Says in the conditions whether the status as it is lets a pod be evicted.
+/// Sets the [`DISRUPTION_ALLOWED`] condition from `status.disruptionsAllowed`.
 pub fn set_allowed(budget: &mut Value, now: Timestamp) {
     let (status, reason) = match count(budget, "/status/disruptionsAllowed") {
         ..=0 => ("False", "InsufficientPods"),
@@ -86,13 +86,13 @@ pub fn set_allowed(budget: &mut Value, now: Timestamp) {
     set_condition(budget, status, reason, "", now);
 }
 
-/// Says that the budget could not be worked out, so that nothing may be evicted.
+/// Records that the budget could not be computed, which blocks all evictions.
 pub fn set_failed(budget: &mut Value, why: &str, now: Timestamp) {
     budget["status"]["disruptionsAllowed"] = 0.into();
     set_condition(budget, "False", SYNC_FAILED, why, now);
 }
 
-/// The condition [`DISRUPTION_ALLOWED`], where there is one.
+/// Returns the [`DISRUPTION_ALLOWED`] condition, if any.
 #[must_use]
 pub fn condition(budget: &Value) -> Option<&Value> {
     condition::of(budget, DISRUPTION_ALLOWED)
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_budget_is_one_bound_that_makes_sense() {
+    fn requires_a_single_valid_bound() {
         check(json!({}), &[]);
         check(json!({ "minAvailable": 0, "selector": {} }), &[]);
         check(json!({ "maxUnavailable": "100%", "unhealthyPodEvictionPolicy": "AlwaysAllow" }), &[]);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn cells_tell_both_bounds() {
+    fn table_shows_both_bounds() {
         let budget = json!({ "spec": { "minAvailable": "50%" }, "status": { "disruptionsAllowed": 2 } });
         let now = Timestamp::UNIX_EPOCH;
         let cells: Vec<Value> = COLUMNS[1..4].iter().map(|column| (column.cell)(&budget, now)).collect();
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_keeps_the_time_of_its_last_change() {
+    fn condition_keeps_last_transition_time() {
         let mut budget = json!({ "status": { "disruptionsAllowed": 1, "observedGeneration": 3 } });
         let at = |budget: &mut Value, allowed: i64, second: i64| {
             budget["status"]["disruptionsAllowed"] = allowed.into();
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_selector_takes_all_pods_and_none_takes_none() {
+    fn empty_selector_matches_all_and_missing_matches_none() {
         let pod = json!({ "metadata": { "labels": { "app": "a" } } });
         let check =
             |selector: Value, expect| assert_eq!(selects(&json!({ "spec": { "selector": selector } }), &pod), expect);

@@ -1,5 +1,6 @@
-//! PodTemplate: a template kept by itself. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-template-v1/>.
+//! PodTemplate.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-template-v1/>.
 
 use serde_json::Value;
 

@@ -1,4 +1,5 @@
-//! Checks of ports, in the words of upstream: numbers, names, protocols. Shared by Services, endpoints and their kin.
+//! Validation of port numbers, names and protocols, with upstream's messages. Shared by Services, endpoints and related
+//! kinds.
 
 use serde_json::Value;
 
@@ -10,20 +11,20 @@ use crate::{
 /// Highest port number.
 pub const PORT_MAX: i64 = 65_535;
 
-/// Longest name of a port of a container, in bytes.
+/// Maximum length of a container port name.
 const NAME_MAX: usize = 15;
 
-/// Protocols there are.
+/// The valid protocols.
 pub const PROTOCOLS: &[&str] = &["SCTP", "TCP", "UDP"];
 
-/// A port number is from 1 to 65535.
+/// Checks that a port number is between 1 and 65535.
 pub fn check_number(number: i64, path: &Path<'_>, errors: &mut Errors) {
     if !(1..=PORT_MAX).contains(&number) {
         errors.invalid(path, number, "must be between 1 and 65535, inclusive");
     }
 }
 
-/// A name of a port is a label that no earlier port has; it may be absent of an only port.
+/// Checks that a port name is a DNS label and is not repeated. It may be empty unless `required`.
 pub fn check_name(name: &str, required: bool, is_repeated: bool, path: &Path<'_>, errors: &mut Errors) {
     if name.is_empty() {
         if required {
@@ -37,7 +38,7 @@ pub fn check_name(name: &str, required: bool, is_repeated: bool, path: &Path<'_>
     }
 }
 
-/// A protocol is one of [`PROTOCOLS`].
+/// Checks that a protocol is one of [`PROTOCOLS`].
 pub fn check_protocol(protocol: &str, path: &Path<'_>, errors: &mut Errors) {
     match protocol {
         "" => errors.required(path, ""),
@@ -46,7 +47,7 @@ pub fn check_protocol(protocol: &str, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// A target is a number or the name of a container's port.
+/// Validates a port number or the name of a container port.
 pub fn check_number_or_name(target: Option<&Value>, path: &Path<'_>, errors: &mut Errors) {
     match target {
         Some(Value::String(name)) => {
@@ -56,7 +57,7 @@ pub fn check_number_or_name(target: Option<&Value>, path: &Path<'_>, errors: &mu
     }
 }
 
-/// What is wrong with the name of a container's port (RFC 6335); nothing if it is sound.
+/// Returns the error messages for a container port name (RFC 6335). Empty if the name is valid.
 #[must_use]
 pub fn port_name(name: &str) -> Vec<String> {
     let mut errors = Vec::new();
@@ -78,7 +79,7 @@ pub fn port_name(name: &str) -> Vec<String> {
     errors
 }
 
-/// The protocol spoken on a port is a qualified name.
+/// Checks that `appProtocol` is a qualified name.
 pub fn check_app_protocol(port: &Value, path: &Path<'_>, errors: &mut Errors) {
     if let Some(protocol) = port.get("appProtocol").and_then(Value::as_str) {
         names::qualified_name(protocol).into_iter().for_each(|message| errors.invalid(path, protocol, message));

@@ -1,5 +1,6 @@
-//! PriorityClass: names for how much a pod matters. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/priority-class-v1/>.
+//! PriorityClass: maps a name to a pod priority.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/priority-class-v1/>.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -37,27 +38,27 @@ pub static PRIORITY_CLASS: Kind = Kind {
         NAME,
         Column {
             r#type: "integer",
-            ..Column::text("Value", "How much its pods matter.", 0, |class, _| value(class).into())
+            ..Column::text("Value", "The priority of pods in this class.", 0, |class, _| value(class).into())
         },
         Column {
             r#type: "boolean",
-            ..Column::text("Global-Default", "Whether it is that of pods that name none.", 0, |class, _| {
+            ..Column::text("Global-Default", "Whether this is the default for pods without a priority class.", 0, |class, _| {
                 is_true(class, "/globalDefault").into()
             })
         },
         AGE,
-        Column::text("PreemptionPolicy", "Whether its pods push others aside.", 0, policy),
+        Column::text("PreemptionPolicy", "Whether pods in this class may preempt lower-priority pods.", 0, policy),
     ],
     hooks: Hooks { default, prepare_create, prepare_update, validate, validate_update, ..Hooks::NONE },
 };
 
-/// Beginning of the names of classes that are Kubernetes' own.
+/// The name prefix reserved for built-in classes.
 const SYSTEM_PREFIX: &str = "system-";
 
-/// Largest value that a class of a user's may have.
+/// Maximum value of a user-defined class.
 pub const USER_VALUE_MAX: i64 = 1_000_000_000;
 
-/// The classes that are there from the start: name, value, description.
+/// The built-in classes: name, value and description.
 pub const SYSTEM: [(&str, i64, &str); 2] = [
     (
         "system-cluster-critical",
@@ -73,7 +74,7 @@ pub const SYSTEM: [(&str, i64, &str); 2] = [
 
 const POLICIES: &[&str] = &["PreemptLowerPriority", "Never"];
 
-/// The value of a class.
+/// Returns the priority value of a class.
 #[must_use]
 pub fn value(class: &Value) -> i64 {
     class.get("value").and_then(Value::as_i64).unwrap_or_default()

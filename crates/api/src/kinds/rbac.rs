@@ -1,6 +1,7 @@
-//! Role, ClusterRole and their bindings.
-//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/rbac/>. Leaves out privilege escalation, which
-//! needs to know the writer: that is decided by the `auth` crate.
+//! Role, ClusterRole and their bindings. Privilege escalation checks depend on the user, so they are in the `auth`
+//! crate.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/rbac/>.
 
 use super::{
     ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage,

@@ -1,4 +1,4 @@
-//! Small readers of JSON objects that hooks and columns share. An absent field reads as empty, as in Kubernetes.
+//! JSON accessors shared by hooks and columns. As in Kubernetes, an absent field reads as empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use crate::field::{Errors, Path};
 
-/// As [`Value::pointer`], which copies each part of a pointer twice to undo escapes that few have.
+/// A faster [`Value::pointer`]: it avoids copying each segment twice to handle escapes, which few pointers have.
 #[must_use]
 pub fn at<'a>(object: &'a Value, pointer: &str) -> Option<&'a Value> {
     crate::bounds::count_read();
@@ -21,13 +21,13 @@ pub fn at<'a>(object: &'a Value, pointer: &str) -> Option<&'a Value> {
     found.pointer(rest)
 }
 
-/// The string at a JSON pointer, or the empty one.
+/// Returns the string at a JSON pointer, or an empty string.
 #[must_use]
 pub fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
     at(object, pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// A scalar as a field selector sees it; the empty string for anything else.
+/// Formats a scalar as field selectors compare it. Returns an empty string for other values.
 #[must_use]
 pub fn plain(value: &Value) -> String {
     match value {
@@ -37,34 +37,34 @@ pub fn plain(value: &Value) -> String {
     }
 }
 
-/// The array at a JSON pointer, or an empty one.
+/// Returns the array at a JSON pointer, or an empty slice.
 #[must_use]
 pub fn items<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
     at(object, pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
-/// The distinct texts that the items of a list have at a pointer.
+/// Returns the distinct strings that the items of a list have at a pointer.
 pub(crate) fn texts<'a>(list: &'a [Value], pointer: &str) -> BTreeSet<&'a str> {
     list.iter().map(|item| text(item, pointer)).collect()
 }
 
-/// The items of a list by their text at a pointer. Of two items with the same text, the first wins.
+/// Indexes a list by the string at a pointer. If two items have the same key, the first wins.
 pub(crate) fn indexed<'a>(list: &'a [Value], pointer: &str) -> BTreeMap<&'a str, &'a Value> {
     list.iter().rev().map(|item| (text(item, pointer), item)).collect()
 }
 
-/// The entries of the map at a JSON pointer.
+/// Iterates over the map at a JSON pointer.
 pub fn entries<'a>(object: &'a Value, pointer: &str) -> impl Iterator<Item = (&'a str, &'a Value)> + use<'a> {
     at(object, pointer).and_then(Value::as_object).into_iter().flatten().map(|(key, value)| (key.as_str(), value))
 }
 
-/// Whether the pointer leads to `true`.
+/// Returns whether the value at a JSON pointer is `true`.
 #[must_use]
 pub fn is_true(object: &Value, pointer: &str) -> bool {
     at(object, pointer) == Some(&Value::Bool(true))
 }
 
-/// The object under `key`, made if absent or null; `None` where something else is there.
+/// Returns the object under `key`, creating it if it is absent or null. Returns `None` if the value has another type.
 pub fn child<'a>(object: &'a mut Value, key: &str) -> Option<&'a mut Map<String, Value>> {
     let entry = object.as_object_mut()?.entry(key).or_insert(Value::Null);
     if entry.is_null() {
@@ -73,7 +73,7 @@ pub fn child<'a>(object: &'a mut Value, key: &str) -> Option<&'a mut Map<String,
     entry.as_object_mut()
 }
 
-/// Makes a top-level field of `new` what it is in `old`, also absent.
+/// Copies a top-level field from `old` to `new`, or removes it if `old` lacks it.
 pub fn carry_over(new: &mut Value, old: &Value, key: &str) {
     let Some(fields) = new.as_object_mut() else { return };
     match old.get(key) {
@@ -82,20 +82,20 @@ pub fn carry_over(new: &mut Value, old: &Value, key: &str) {
     }
 }
 
-/// UIDs of an object's owners.
+/// Returns the UIDs of an object's owners.
 #[must_use]
 pub fn owner_uids(object: &Value) -> Vec<String> {
     items(object, "/metadata/ownerReferences").iter().map(|owner| text(owner, "/uid").to_owned()).collect()
 }
 
-/// Bytes that a base64 text stands for.
+/// Returns the decoded length of a base64 string.
 #[must_use]
 pub fn base64_length(value: &Value) -> usize {
     let text = value.as_str().unwrap_or_default();
     (text.len() / 4 * 3).saturating_sub(text.bytes().rev().take_while(|byte| *byte == b'=').count())
 }
 
-/// Once `immutable` is true it stays so, and these top-level fields stay as they are.
+/// If the old object is `immutable`, rejects unsetting that flag or changing these top-level fields.
 pub fn immutable_fields(new: &Value, old: &Value, fields: &[&str], errors: &mut Errors) {
     const WHY: &str = "field is immutable when `immutable` is set";
     if !is_true(old, "/immutable") {
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pointer_leads_where_the_librarys_does() {
+    fn pointer_lookup_matches_serde_json() {
         let inner = serde_json::json!({ "a": [{ "a": 1 }], "": 2, "0": 3, "a/a": 4, "~": 5, "ä": 6 });
         let object = serde_json::json!({ "a": inner, "": inner, "~": inner });
         let parts = ["", "/", "a", "/a", "/0", "~0", "~1", "/ä"];

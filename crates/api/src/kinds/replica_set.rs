@@ -53,12 +53,12 @@ const TYPE: &str = "io.k8s.api.apps.v1.ReplicaSet";
 const PARTS: &[Subresource] =
     &[scale::part(workload::prepare_update), workload::status("ReplicaSet", TYPE, prepare_status)];
 
-/// What is shown of a kind that keeps a number of pods.
+/// The columns of ReplicaSets and ReplicationControllers.
 pub(super) const COLUMNS: &[Column] = &[
     NAME,
-    number("Desired", "Pods wanted.", |object, _| count(object, "/spec/replicas").into()),
-    number("Current", "Pods there are.", |object, _| count(object, "/status/replicas").into()),
-    number("Ready", "Pods that are ready.", |object, _| count(object, "/status/readyReplicas").into()),
+    number("Desired", "The desired number of pods.", |object, _| count(object, "/spec/replicas").into()),
+    number("Current", "The current number of pods.", |object, _| count(object, "/status/replicas").into()),
+    number("Ready", "The number of ready pods.", |object, _| count(object, "/status/readyReplicas").into()),
     AGE,
     CONTAINERS,
     IMAGES,
@@ -70,12 +70,12 @@ fn default(object: &mut Value) {
     workload::default_template(object);
 }
 
-/// Without pods yet.
+/// Starts with an empty status.
 pub(super) fn prepare_create(object: &mut Value, _: &Ctx) {
     workload::prepare_create(object, json!({ "replicas": 0 }));
 }
 
-/// Only the status changes.
+/// Resets the spec, so that only the status changes.
 pub(super) fn prepare_status(new: &mut Value, old: &Value) {
     carry_over(new, old, "spec");
 }
@@ -93,7 +93,7 @@ fn validate_part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
     }
 }
 
-/// The counts of a status.
+/// Validates the status counters.
 pub(super) fn validate_status(new: &Value, errors: &mut Errors) {
     const COUNTS: &[&str] = &[
         "replicas",

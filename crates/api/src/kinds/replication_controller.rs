@@ -1,5 +1,6 @@
-//! ReplicationController: what ReplicaSet was before it; the same but for its selector, which is labels.
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/replication-controller-v1/>.
+//! ReplicationController: the predecessor of ReplicaSet. It differs only in that its selector is a plain label map.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/replication-controller-v1/>.
 
 use serde_json::Value;
 
@@ -53,7 +54,7 @@ const TYPE: &str = "io.k8s.api.core.v1.ReplicationController";
 
 const PARTS: &[Subresource] = &[scale::part(workload::prepare_update), workload::status(KIND, TYPE, prepare_status)];
 
-/// Selector and labels are those of the template, where they are not given.
+/// The selector and labels default to the template's labels.
 fn default(object: &mut Value) {
     fill(object, "replicas", 1);
     workload::default_template(object);

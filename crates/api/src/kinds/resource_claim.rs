@@ -1,5 +1,6 @@
-//! ResourceClaim and ResourceClaimTemplate: devices that pods ask for. Spec:
-//! <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
+//! ResourceClaim and ResourceClaimTemplate: requests for devices in dynamic resource allocation (DRA).
+//!
+//! See <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
 
 use serde_json::{Value, json};
 
@@ -47,7 +48,7 @@ pub static RESOURCE_CLAIM: Kind = Kind {
             values: |claim| items(claim, "/status/allocation/devices/results").iter().map(pool_of).collect(),
         },
     ],
-    columns: &[NAME, Column::text("State", "What became of it.", 0, |claim, _| state(claim).into()), AGE],
+    columns: &[NAME, Column::text("State", "The allocation state of the claim.", 0, |claim, _| state(claim).into()), AGE],
     hooks: Hooks {
         default: |claim| default(claim.get_mut("spec")),
         prepare_create: |claim, _: &Ctx| claim["status"] = json!({}),
@@ -82,22 +83,22 @@ pub static RESOURCE_CLAIM_TEMPLATE: Kind = Kind {
     ..Kind::STORED
 };
 
-/// Keeps a claim as long as it has devices.
+/// The finalizer that protects an allocated claim from deletion.
 pub const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
 
-/// Name of the index of claims and slices by the pool of their devices: driver and name.
+/// The index of claims and slices by device pool, as `<driver>/<pool>`.
 pub const POOL_INDEX: &str = "pool";
 
-/// The pool of a device that a claim has, as [`POOL_INDEX`] has it.
+/// Returns the [`POOL_INDEX`] key of an allocation result.
 #[must_use]
 pub fn pool_of(given: &Value) -> String {
     format!("{}/{}", text(given, "/driver"), text(given, "/pool"))
 }
 
-/// Annotation of a claim that is made for a pod: what the pod calls it.
+/// The annotation on a generated claim that holds its name in the pod's `resourceClaims`.
 pub const OF_POD: &str = "resource.kubernetes.io/pod-claim-name";
 
-/// The name of the claim that an entry of a pod's `spec.resourceClaims` is: one that it names, or one that was made for it.
+/// Resolves an entry of a pod's `spec.resourceClaims` to the name of the referenced or generated ResourceClaim.
 #[must_use]
 pub fn claim_of_pod<'a>(pod: &'a Value, wanted: &'a Value) -> Option<&'a str> {
     let name = |of: &'a Value| of.get("resourceClaimName").and_then(Value::as_str);
@@ -138,7 +139,7 @@ fn remove_zero_counts(value: &mut Value) {
     }
 }
 
-/// As kubectl prints it: whether it has devices, who uses them, and that it goes.
+/// Formats the State cell as kubectl does: `pending`, `allocated`, `reserved` and `deleted`.
 fn state(claim: &Value) -> String {
     let mut all = Vec::new();
     if meta::is_being_deleted(claim) {
@@ -176,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_claim_asks_for_devices_of_a_class() {
+    fn requests_devices_of_a_class() {
         let check = |request: Value, expect: &[&str]| {
             let mut claim = json!({ "spec": { "devices": { "requests": [request] } } });
             (RESOURCE_CLAIM.hooks.default)(&mut claim);
@@ -224,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_tells_what_became_of_it() {
+    fn table_shows_claim_state() {
         let check = |status: Value, expect: &str| assert_eq!(state(&json!({ "status": status })), expect);
         check(json!({}), "pending");
         check(json!({ "allocation": {} }), "allocated");
@@ -232,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_claim_has_stays_until_it_is_given_back() {
+    fn allocation_is_immutable_until_released() {
         let spec = || json!({ "devices": { "requests": [{ "name": "a", "exactly": { "deviceClassName": "gpu" } }] } });
         let claim = |status: Value| json!({ "spec": spec(), "status": status });
         let given = |device: &str| json!({ "devices": { "results": [{ "request": "a", "driver": "d", "pool": "p", "device": device }] } });

@@ -1,5 +1,6 @@
-//! ResourceQuota: how much a namespace may hold. What objects count for is in [`crate::quota`]. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/policy-resources/resource-quota-v1/>.
+//! ResourceQuota: limits the total resource use of a namespace. [`crate::quota`] computes the usage of objects.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/policy-resources/resource-quota-v1/>.
 
 use std::collections::BTreeSet;
 
@@ -37,8 +38,8 @@ pub static RESOURCE_QUOTA: Kind = Kind {
     indexes: OWNER_INDEXES,
     columns: &[
         NAME,
-        Column::text("Request", "What is used, and may be, but for limits.", 0, |quota, _| uses(quota, false)),
-        Column::text("Limit", "What is used of limits, and may be.", 0, |quota, _| uses(quota, true)),
+        Column::text("Request", "Usage and quota of all resources except limits.", 0, |quota, _| uses(quota, false)),
+        Column::text("Limit", "Usage and quota of limits.", 0, |quota, _| uses(quota, true)),
         AGE,
     ],
     hooks: Hooks {
@@ -63,7 +64,7 @@ const STATUS: Subresource = Subresource {
     prepare_update: |new, old| carry_over(new, old, "spec"),
 };
 
-/// `pods: 1/3, requests.cpu: 100m/1`.
+/// Formats a usage cell: `pods: 1/3, requests.cpu: 100m/1`.
 fn uses(quota: &Value, limits: bool) -> Value {
     let own = entries(quota, "/status/hard").filter(|(name, _)| name.starts_with("limits.") == limits);
     let mut cells: Vec<String> = own
@@ -167,7 +168,7 @@ fn misfits(quota: &Value, scope: &str, quoted: &str, path: &Path<'_>, errors: &m
     }
 }
 
-/// One for each pair of scopes that exclude each other.
+/// Yields once for each pair of mutually exclusive scopes.
 fn conflicts<'a>(named: &'a [&'a str]) -> impl Iterator<Item = ()> + 'a {
     CONFLICTING.iter().filter(|pair: &&[Scope; 2]| pair.iter().all(|one| named.contains(one))).map(|_| ())
 }
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn resources_and_scopes_are_sound() {
+    fn validates_resources_and_scopes() {
         check(json!({ "hard": { "pods": "3", "count/deployments.apps": "1", "requests.example.com/gpu": "2" } }), &[]);
         check(
             json!({ "hard": { "x": "1" } }),
@@ -242,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn cells_tell_what_is_used() {
+    fn table_shows_usage() {
         let quota = json!({ "status": {
             "hard": { "pods": "3", "limits.cpu": "2", "cpu": "1" }, "used": { "pods": "1", "cpu": "500m" }
         } });
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn scopes_stay() {
+    fn scopes_are_immutable() {
         let mut errors = Errors::new();
         validate_update(&json!({ "spec": { "scopes": ["BestEffort"] } }), &json!({ "spec": {} }), &mut errors);
         assert_eq!(errors.0.len(), 1);

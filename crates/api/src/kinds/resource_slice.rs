@@ -1,5 +1,6 @@
-//! ResourceSlice: devices that a driver has, and where. Spec:
-//! <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#resourceslice>.
+//! ResourceSlice: the devices that a DRA driver publishes, and the nodes that can access them.
+//!
+//! See <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#resourceslice>.
 
 use serde_json::Value;
 
@@ -42,9 +43,9 @@ pub static RESOURCE_SLICE: Kind = Kind {
     ],
     columns: &[
         NAME,
-        Column::text("Node", "Where they are.", 0, |slice, _| text(slice, "/spec/nodeName").into()),
-        Column::text("Driver", "Whose they are.", 0, |slice, _| text(slice, "/spec/driver").into()),
-        Column::text("Pool", "Of which pool.", 0, |slice, _| text(slice, "/spec/pool/name").into()),
+        Column::text("Node", "The node that provides the devices.", 0, |slice, _| text(slice, "/spec/nodeName").into()),
+        Column::text("Driver", "The driver that manages the devices.", 0, |slice, _| text(slice, "/spec/driver").into()),
+        Column::text("Pool", "The pool that the devices belong to.", 0, |slice, _| text(slice, "/spec/pool/name").into()),
         AGE,
     ],
     hooks: Hooks {
@@ -60,10 +61,10 @@ pub static RESOURCE_SLICE: Kind = Kind {
 
 const SPEC: Path<'static> = Path::new("spec");
 
-/// Most devices of a slice, and of one whose devices have taints or counters.
+/// Maximum number of devices in a slice: normally, and if any device has taints or consumes counters.
 const DEVICES_MAX: [usize; 2] = [128, 64];
 
-/// Most sets of counters of a slice.
+/// Maximum number of counter sets in a slice.
 const SETS_MAX: usize = 8;
 
 fn prepare_create(slice: &mut Value, ctx: &Ctx) {
@@ -71,7 +72,7 @@ fn prepare_create(slice: &mut Value, ctx: &Ctx) {
     date_taints(slice, ctx);
 }
 
-/// Who tolerates a taint for a time has to know since when it is there.
+/// Sets `timeAdded` on taints, which time-limited tolerations need.
 fn date_taints(slice: &mut Value, ctx: &Ctx) {
     let devices = slice.pointer_mut("/spec/devices").and_then(Value::as_array_mut).into_iter().flatten();
     let taints = devices.filter_map(|device| device.get_mut("taints")?.as_array_mut()).flatten();
@@ -121,7 +122,8 @@ fn devices(spec: &Value, errors: &mut Errors) {
     distinct(sets.iter().map(|set| text(set, "/name")), &path, errors);
 }
 
-/// The fields that say from where devices are reached, in upstream's quotes; `flags` are those that can only be true.
+/// Validates the node selection fields and returns the quoted names of those that are set. `flags` are boolean fields
+/// that must be true if set.
 fn places(of: &Value, flags: &[&str], path: &Path<'_>, errors: &mut Errors) -> Vec<String> {
     let mut given = Vec::new();
     if let Some(name) = of.get("nodeName").and_then(Value::as_str) {
@@ -153,7 +155,7 @@ fn places(of: &Value, flags: &[&str], path: &Path<'_>, errors: &mut Errors) -> V
     given
 }
 
-/// Devices come and go; whose they are and where stays.
+/// The pool name, driver and node name are immutable; the devices may change.
 fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     let pool = SPEC.child("pool");
     let fields = [
@@ -184,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slice_says_where_its_devices_are() {
+    fn validates_node_selection() {
         check(json!({ "nodeName": "n" }), &[]);
         check(json!({}), &["spec: Required value: exactly one of"]);
         check(json!({ "nodeName": "n", "allNodes": true }), &["{`nodeName`, `allNodes`}"]);
@@ -197,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn devices_have_names_attributes_and_what_they_share() {
+    fn validates_device_names_attributes_and_counters() {
         let with = |device: Value| json!({ "nodeName": "n", "devices": [device] });
         let attributes = |value: Value| with(json!({ "name": "x", "attributes": { "a": value } }));
         check(attributes(json!({ "int": 1 })), &[]);

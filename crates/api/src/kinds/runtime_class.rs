@@ -1,5 +1,7 @@
-//! RuntimeClass: another way to run containers, and what it costs. Pods name it; admission brings its overhead and its nodes into
-//! them. Spec: <https://kubernetes.io/docs/concepts/containers/runtime-class/>.
+//! RuntimeClass: selects a container runtime handler. Admission copies its overhead and scheduling constraints into the
+//! pods that use it.
+//!
+//! See <https://kubernetes.io/docs/concepts/containers/runtime-class/>.
 
 use serde_json::Value;
 
@@ -28,7 +30,7 @@ pub static RUNTIME_CLASS: Kind = Kind {
     storage: Some(Storage { prefix: "node.k8s.io/runtimeclasses", other: None }),
     columns: &[
         NAME,
-        Column::text("Handler", "What runs the containers.", 0, |class, _| text(class, "/handler").into()),
+        Column::text("Handler", "The container runtime handler.", 0, |class, _| text(class, "/handler").into()),
         AGE,
     ],
     hooks: Hooks {
@@ -59,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_class_names_its_handler_and_sound_amounts() {
+    fn validates_handler_and_overhead() {
         let check = |class: Value, expect: &[&str]| {
             let mut errors = Errors::new();
             validate(&class, &mut errors);

@@ -37,24 +37,24 @@ pub static SECRET: Kind = Kind {
     hooks: Hooks { default, validate, validate_update, ..Hooks::NONE },
 };
 
-const TYPE: Column = Column::text("Type", "What the data is for.", 0, |object, _| text(object, "/type").into());
+const TYPE: Column = Column::text("Type", "The type of the Secret.", 0, |object, _| text(object, "/type").into());
 const DATA: Column =
     Column::text("Data", "Number of keys.", 0, |object, _| Value::from(entries(object, "/data").count()));
 
 const DATA_PATH: Path<'static> = Path::new("data");
 
-/// Stands for a value that must not be shown.
+/// The placeholder for a secret value in error messages.
 const REDACTED: &str = "<secret contents redacted>";
 
-/// Type of Secrets that hold a ServiceAccount's token.
+/// The type of Secrets that hold a ServiceAccount token.
 pub const TOKEN: &str = "kubernetes.io/service-account-token";
 
-/// Annotations of such a Secret: whose token it is.
+/// The annotation that holds the name of the token's ServiceAccount.
 pub const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
-/// See [`ACCOUNT_NAME`].
+/// The annotation that holds the UID of the token's ServiceAccount.
 pub const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 
-/// `stringData` is for writing only: it ends up in `data`.
+/// Defaults the type, and merges the write-only `stringData` into `data`.
 fn default(object: &mut Value) {
     if text(object, "/type").is_empty() && object.is_object() {
         object["type"] = "Opaque".into();
@@ -108,13 +108,13 @@ fn check_json(object: &Value, key: &str, errors: &mut Errors) {
             format!("json: cannot unmarshal {} into Go value of type map[string]interface {{}}", go_type(&other))
         }
         Err(error) if error.is_eof() => "unexpected end of JSON input".to_owned(),
-        // The parser's own message could tell contents.
+        // The parser's message could leak the secret.
         Err(_) => "invalid JSON".to_owned(),
     };
     errors.invalid(&DATA_PATH.key(key), REDACTED, why);
 }
 
-/// What Go calls a value that is no object.
+/// Returns the name that Go's JSON errors use for a value's type.
 const fn go_type(value: &Value) -> &'static str {
     match value {
         Value::Bool(_) => "bool",
@@ -126,7 +126,7 @@ const fn go_type(value: &Value) -> &'static str {
     }
 }
 
-/// The bytes under a key; none where they are no base64.
+/// Returns the decoded value of a key, or `None` if the key is missing. Invalid base64 decodes to no bytes.
 #[must_use]
 pub fn decoded(object: &Value, key: &str) -> Option<Vec<u8>> {
     let value = object.get("data")?.get(key)?;

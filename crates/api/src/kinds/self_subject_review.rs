@@ -1,5 +1,6 @@
-//! SelfSubjectReview: who am I? Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/authentication-resources/self-subject-review-v1/>.
+//! SelfSubjectReview: returns the caller's identity.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/authentication-resources/self-subject-review-v1/>.
 
 use super::{CREATE, Hooks, Kind, NameRule, columns};
 

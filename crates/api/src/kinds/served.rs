@@ -1,4 +1,4 @@
-//! Which groups and kinds there are, in the order in which discovery tells them: [`GROUPS`], [`KINDS`].
+//! The built-in API groups and kinds, in discovery order.
 
 use super::{
     Kind, access_review, admission_policy, api_service, certificate_signing_request, component_status, config_map,
@@ -11,18 +11,18 @@ use super::{
     volume_attributes_class, webhook_configuration,
 };
 
-/// An API group, its served versions in order of preference.
+/// An API group and its served versions.
 #[derive(Debug)]
 pub struct Group {
-    /// Name; empty for the core group.
+    /// The group name; empty for the core group.
     pub name: &'static str,
-    /// Versions; the first is the preferred one.
+    /// The versions in order of preference.
     pub versions: &'static [&'static str],
-    /// Its place among others, as APIServices tell it.
+    /// The `groupPriorityMinimum` of its APIServices.
     pub priority: i64,
 }
 
-/// Groups in the order discovery tells them.
+/// The built-in groups, in discovery order.
 pub const GROUPS: &[Group] = &[
     Group { name: "", versions: &["v1"], priority: 18_000 },
     Group { name: "apiregistration.k8s.io", versions: &["v1"], priority: 18_000 },
@@ -47,7 +47,7 @@ pub const GROUPS: &[Group] = &[
     Group { name: "flowcontrol.apiserver.k8s.io", versions: &["v1"], priority: 16_100 },
 ];
 
-/// Every kind served, in the order discovery tells them.
+/// The built-in kinds, in discovery order.
 pub const KINDS: &[&Kind] = &[
     &component_status::COMPONENT_STATUS,
     &config_map::CONFIG_MAP,
@@ -120,19 +120,19 @@ pub const KINDS: &[&Kind] = &[
     &resource_slice::RESOURCE_SLICE,
 ];
 
-/// The kind served at `/apis/<group>/<version>/<plural>` (core: `/api/<version>/<plural>`).
+/// Returns the kind served at `/apis/<group>/<version>/<plural>` (core group: `/api/<version>/<plural>`).
 #[must_use]
 pub fn by_resource(group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
     KINDS.iter().find(|row| row.plural == plural && row.group == group && row.version == version).copied()
 }
 
-/// The kind that an object's `apiVersion` and `kind` name.
+/// Looks up a kind by an object's `apiVersion` and `kind`.
 #[must_use]
 pub fn by_kind(group: &str, version: &str, kind: &str) -> Option<&'static Kind> {
     KINDS.iter().find(|row| row.kind == kind && row.group == group && row.version == version).copied()
 }
 
-/// The group of this name.
+/// Looks up a group by name.
 #[must_use]
 pub fn group(name: &str) -> Option<&'static Group> {
     GROUPS.iter().find(|group| group.name == name)

@@ -1,7 +1,7 @@
-//! Service. Spec: <https://kubernetes.io/docs/reference/kubernetes-api/service-resources/service-v1/>.
+//! Service. [`fields`] has accessors, and [`families`] has the IP family rules. The API server allocates cluster IPs
+//! and node ports, because that needs cluster state.
 //!
-//! Main item: [`SERVICE`]; [`fields`] reads one, [`families`] has the rules of its addresses. Leaves out: which addresses
-//! and ports it is given, which needs the whole cluster (the API server's allocation).
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/service-resources/service-v1/>.
 
 use super::{
     ALL_VERBS, Hooks, Kind, NameRule, OWNER_INDEXES, PROXY_VERBS, STATUS_VERBS, SelectableField, Storage, Subresource,

@@ -1,5 +1,6 @@
-//! ServiceCIDR: a range that Services' addresses come from. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/service-cidr-v1/>.
+//! ServiceCIDR: an IP range from which cluster IPs are allocated.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/service-cidr-v1/>.
 
 use serde_json::Value;
 
@@ -38,19 +39,19 @@ pub static SERVICE_CIDR: Kind = Kind {
     hooks: Hooks { prepare_create, prepare_update, validate, validate_update, ..Hooks::NONE },
 };
 
-/// Finalizer that keeps one while Services have addresses of it.
+/// The finalizer that blocks deletion while Services use IPs from the range.
 pub const PROTECTION: &str = "networking.k8s.io/service-cidr-finalizer";
 
-/// Its condition that says whether Services get addresses of it.
+/// The condition type that reports whether IPs can be allocated from the range.
 pub const READY: &str = "Ready";
 
-/// Its ranges, as written.
+/// Returns `spec.cidrs`.
 #[must_use]
 pub fn ranges(object: &Value) -> Vec<&str> {
     strings(object, "/spec/cidrs")
 }
 
-/// Whether Services get addresses of it.
+/// Returns whether IPs can be allocated from this ServiceCIDR.
 #[must_use]
 pub fn is_ready(object: &Value) -> bool {
     condition::holds(object, READY) && !meta::is_being_deleted(object)
@@ -66,7 +67,7 @@ const STATUS: Subresource = Subresource {
     prepare_update: |new, old| carry_over(new, old, "spec"),
 };
 
-const CIDRS: Column = Column::text("CIDRs", "Its ranges.", 0, |range, _| {
+const CIDRS: Column = Column::text("CIDRs", "The IP ranges.", 0, |range, _| {
     items(range, "/spec/cidrs").iter().filter_map(Value::as_str).collect::<Vec<_>>().join(",").into()
 });
 
@@ -82,7 +83,7 @@ fn prepare_update(new: &mut Value, old: &Value) {
 
 const SPEC: Path<'static> = Path::new("spec");
 
-/// Most ranges: one of each family.
+/// Maximum number of CIDRs: one per family.
 const MAX_RANGES: usize = 2;
 
 fn validate(range: &Value, errors: &mut Errors) {
@@ -112,7 +113,7 @@ fn validate(range: &Value, errors: &mut Errors) {
     }
 }
 
-/// Ranges stay as they are; a second family may join the first, which makes a cluster's Services dual-stack.
+/// CIDRs are immutable, but one of the other IP family may be appended to enable dual-stack Services.
 fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     const WHY: &str = "field is immutable";
     let (path, is, was) = (SPEC.child("cidrs"), ranges(new), ranges(old));
@@ -131,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_family_may_join_the_first_and_nothing_else_changes() {
+    fn update_allows_only_adding_dual_stack_cidr() {
         let check = |old: &[&str], new: &[&str], expect: &[&str]| {
             let of = |ranges: &[&str]| json!({ "spec": { "cidrs": ranges } });
             let mut errors = Errors::new();

@@ -1,5 +1,6 @@
-//! StatefulSet. Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/stateful-set-v1/>; its checks
-//! are in `validate`.
+//! StatefulSet.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/stateful-set-v1/>.
 
 use serde_json::{Value, json};
 
@@ -54,7 +55,7 @@ const PARTS: &[Subresource] =
 
 const COLUMNS: &[Column] = &[
     NAME,
-    Column::text("Ready", "Pods that are ready, of those wanted.", 0, |object, _| {
+    Column::text("Ready", "Ready pods out of the desired number.", 0, |object, _| {
         format!("{}/{}", count(object, "/status/readyReplicas"), count(object, "/spec/replicas")).into()
     }),
     AGE,
@@ -62,7 +63,7 @@ const COLUMNS: &[Column] = &[
     IMAGES,
 ];
 
-/// Old templates kept to go back to.
+/// Default `revisionHistoryLimit`.
 const HISTORY: i64 = 10;
 
 fn default(object: &mut Value) {
@@ -86,7 +87,8 @@ fn default(object: &mut Value) {
     claims.into_iter().flatten().for_each(default_claim);
 }
 
-/// A partition is there where a rolling update is told of, or nothing is told.
+/// Defaults the type to `RollingUpdate`. The partition defaults to 0 if `rollingUpdate` is set or the type was
+/// defaulted.
 fn default_strategy(strategy: &mut Value) {
     if text(strategy, "/type").is_empty() {
         strategy["type"] = "RollingUpdate".into();
@@ -99,7 +101,7 @@ fn default_strategy(strategy: &mut Value) {
     }
 }
 
-/// What a claim is, if it does not say.
+/// Applies defaults to a volume claim template.
 fn default_claim(claim: &mut Value) {
     let Some(fields) = claim.as_object_mut() else { return };
     fields.entry("apiVersion").or_insert_with(|| "v1".into());

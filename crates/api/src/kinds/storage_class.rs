@@ -1,6 +1,6 @@
-//! StorageClass: a sort of storage, and who makes volumes of it. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/storage-class-v1/>; its checks are in
-//! `validate`.
+//! StorageClass: a class of storage and its provisioner.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/storage-class-v1/>.
 
 use std::{borrow::Borrow, cmp::Reverse};
 
@@ -45,47 +45,47 @@ pub static STORAGE_CLASS: Kind = Kind {
     },
 };
 
-/// On the class of claims that name none.
+/// The annotation that marks the default class.
 pub const DEFAULT_ANNOTATION: &str = "storageclass.kubernetes.io/is-default-class";
 
-/// As [`DEFAULT_ANNOTATION`], of old.
+/// The legacy name of [`DEFAULT_ANNOTATION`].
 const DEFAULT_ANNOTATION_BETA: &str = "storageclass.beta.kubernetes.io/is-default-class";
 
-/// Provisioner of classes whose volumes are made by hand.
+/// The provisioner name of classes whose volumes are created manually.
 pub const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 
-/// The provisioner of Mesh, and the CSI driver of its volumes: folders on the node of the first pod.
+/// The name of Mesh's built-in provisioner and CSI driver. Its volumes are directories on the node of the first pod.
 pub const LOCAL: &str = "local.mesh.dev";
 
 /// Annotation on a volume of [`LOCAL`] that a pod has used. Its node then no longer creates the directory if it is missing.
 pub const LOCAL_INITIALIZED: &str = "local.mesh.dev/initialized";
 
-/// Name of the class of [`LOCAL`] that every cluster has.
+/// The name of the built-in class that uses [`LOCAL`].
 pub const LOCAL_CLASS: &str = "local";
 
 const COLUMNS: &[Column] = &[
     Column { cell: |class, _| name(class).into(), ..NAME },
-    Column::text("Provisioner", "Who makes its volumes.", 0, |class, _| text(class, "/provisioner").into()),
-    Column::text("ReclaimPolicy", "What becomes of its volumes after their claims.", 0, |class, _| {
+    Column::text("Provisioner", "The provisioner of the class's volumes.", 0, |class, _| text(class, "/provisioner").into()),
+    Column::text("ReclaimPolicy", "What happens to a volume when its claim is deleted.", 0, |class, _| {
         text(class, "/reclaimPolicy").into()
     }),
-    Column::text("VolumeBindingMode", "When its claims get volumes.", 0, |class, _| {
+    Column::text("VolumeBindingMode", "When volumes are provisioned and bound.", 0, |class, _| {
         text(class, "/volumeBindingMode").into()
     }),
-    Column::text("AllowVolumeExpansion", "Whether its volumes may grow.", 0, |class, _| {
+    Column::text("AllowVolumeExpansion", "Whether volumes can be expanded.", 0, |class, _| {
         is_true(class, "/allowVolumeExpansion").into()
     }),
     AGE,
 ];
 
-/// Whether claims that name no class are of this one.
+/// Returns whether the class is marked as the default.
 #[must_use]
 pub fn is_default(class: &Value) -> bool {
     let says = |annotation| meta::annotation(class, annotation) == Some("true");
     says(DEFAULT_ANNOTATION) || says(DEFAULT_ANNOTATION_BETA)
 }
 
-/// The class of claims that name none: the newest of those that say so.
+/// Returns the default class: the newest one that is marked as default.
 #[must_use]
 pub fn default_of<C: Borrow<Value>>(classes: impl IntoIterator<Item = C>) -> Option<C> {
     let rank = |class: &C| {

@@ -1,11 +1,11 @@
-//! The table is consistent with itself.
+//! Consistency checks of the kind registry, and tests of the smaller kinds.
 
 use serde_json::json;
 
 use super::*;
 
 #[test]
-fn every_row_has_a_known_group_and_a_place_of_its_own() {
+fn every_kind_has_a_group_and_unique_names() {
     for row in KINDS {
         let group = group(row.group).expect("group is listed");
         assert!(group.versions.contains(&row.version), "{} {}", row.group, row.version);
@@ -17,7 +17,7 @@ fn every_row_has_a_known_group_and_a_place_of_its_own() {
 }
 
 #[test]
-fn versions_share_a_prefix_only_with_what_they_are_stored_as() {
+fn versions_share_prefix_only_with_storage_version() {
     for row in KINDS.iter().filter(|row| row.storage.is_some()) {
         let prefix = |row: &Kind| row.storage.as_ref().map(|storage| storage.prefix);
         let stored = row.stored();
@@ -28,7 +28,7 @@ fn versions_share_a_prefix_only_with_what_they_are_stored_as() {
 }
 
 #[test]
-fn human_durations_are_those_of_kubectl() {
+fn human_durations_match_kubectl() {
     let check = |seconds: i64, expect: &str| assert_eq!(columns::human_duration(seconds * 1000), expect, "{seconds}");
     check(-2, "<invalid>");
     check(-1, "0s");
@@ -68,7 +68,7 @@ fn update(kind: &Kind, old: Value, new: Value, expect: &[&str]) {
 }
 
 #[test]
-fn config_maps_have_sound_keys_and_a_size() {
+fn validates_config_map_keys_and_size() {
     let kind = &config_map::CONFIG_MAP;
     validate(kind, json!({ "data": { "a": "1" }, "binaryData": { "b": "AA==" } }), &[]);
     validate(
@@ -96,7 +96,7 @@ fn config_maps_have_sound_keys_and_a_size() {
 }
 
 #[test]
-fn secrets_have_what_their_type_needs() {
+fn secrets_require_keys_of_their_type() {
     let kind = &secret::SECRET;
     let mut object = json!({ "stringData": { "a": "hi" } });
     (kind.hooks.default)(&mut object);
@@ -124,7 +124,7 @@ fn secrets_have_what_their_type_needs() {
 }
 
 #[test]
-fn roles_and_bindings_are_whole() {
+fn validates_roles_and_bindings() {
     validate(
         &rbac::ROLE,
         json!({ "rules": [{ "nonResourceURLs": ["/x"], "verbs": ["get"] }, {}] }),
@@ -157,7 +157,7 @@ fn roles_and_bindings_are_whole() {
 }
 
 #[test]
-fn namespaces_start_active_and_held() {
+fn new_namespace_is_active_with_finalizer() {
     let (kind, now) = (&namespace::NAMESPACE, Timestamp::UNIX_EPOCH);
     let mut object = json!({ "metadata": { "name": "a" }, "status": { "phase": "Odd" } });
     (kind.hooks.prepare_create)(&mut object, &Ctx { now });
@@ -176,7 +176,7 @@ fn namespaces_start_active_and_held() {
 }
 
 #[test]
-fn events_are_in_the_namespace_of_what_they_are_about() {
+fn event_namespace_matches_involved_object() {
     let event = |about: &str| json!({ "metadata": { "namespace": "a" }, "involvedObject": { "namespace": about } });
     validate(&event::CORE_EVENT, event("a"), &[]);
     validate(
@@ -187,7 +187,7 @@ fn events_are_in_the_namespace_of_what_they_are_about() {
 }
 
 #[test]
-fn leases_have_sound_numbers_and_keep_what_a_coordinator_gave_them() {
+fn validates_leases_and_keeps_coordinated_fields() {
     let kind = &lease::LEASE;
     validate(
         kind,
@@ -231,7 +231,7 @@ fn events_are_the_same_in_both_versions() {
 }
 
 #[test]
-fn events_tell_of_times_that_nobody_set() {
+fn events_serialize_unset_times() {
     let mut event = json!({ "eventTime": "2026-01-01T00:00:00.000000Z", "regarding": { "kind": "Pod" } });
     event::EVENT.default(&mut event);
     event::EVENT.to_storage(&mut event);
@@ -241,7 +241,7 @@ fn events_tell_of_times_that_nobody_set() {
 }
 
 #[test]
-fn cells_are_those_of_kubectl() {
+fn table_matches_kubectl() {
     let check = |kind: &Kind, object: Value, expect: Value| {
         let now = "2026-01-01T00:10:00Z".parse().expect("a time");
         let cells: Vec<Value> = kind.columns.iter().map(|column| (column.cell)(&object, now)).collect();
@@ -278,7 +278,7 @@ fn cells_are_those_of_kubectl() {
 }
 
 #[test]
-fn columns_are_those_of_upstream() {
+fn columns_match_upstream() {
     let check = |kind: &Kind, expect: &[(&str, &str)]| {
         let columns: Vec<(&str, &str)> = kind.columns.iter().map(|column| (column.name, column.r#type)).collect();
         assert_eq!(columns, expect, "{}", kind.kind);

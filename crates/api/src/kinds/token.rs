@@ -1,5 +1,6 @@
-//! TokenReview: whose token is this? Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/authentication-resources/token-review-v1/>.
+//! TokenReview: authenticates a bearer token.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/authentication-resources/token-review-v1/>.
 
 use super::{CREATE, Hooks, Kind, NameRule, columns};
 

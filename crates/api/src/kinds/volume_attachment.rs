@@ -1,5 +1,6 @@
-//! VolumeAttachment: that a volume is to be attached to a node, and whether it is. Between a driver's controllers. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/volume-attachment-v1/>.
+//! VolumeAttachment: a request to attach a volume to a node, and its result. The driver's attacher acts on it.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/volume-attachment-v1/>.
 
 use serde_json::Value;
 
@@ -39,10 +40,10 @@ pub static VOLUME_ATTACHMENT: Kind = Kind {
     ],
     columns: &[
         NAME,
-        Column::text("Attacher", "Whose driver does it.", 0, |one, _| text(one, "/spec/attacher").into()),
-        Column::text("PV", "Which volume.", 0, |one, _| text(one, "/spec/source/persistentVolumeName").into()),
-        Column::text("Node", "To which node.", 0, |one, _| text(one, "/spec/nodeName").into()),
-        Column::flag("Attached", "Whether it is done.", |one, _| is_true(one, "/status/attached").into()),
+        Column::text("Attacher", "The driver that attaches the volume.", 0, |one, _| text(one, "/spec/attacher").into()),
+        Column::text("PV", "The PersistentVolume to attach.", 0, |one, _| text(one, "/spec/source/persistentVolumeName").into()),
+        Column::text("Node", "The node to attach the volume to.", 0, |one, _| text(one, "/spec/nodeName").into()),
+        Column::flag("Attached", "Whether the volume is attached.", |one, _| is_true(one, "/status/attached").into()),
         AGE,
     ],
     hooks: Hooks {
@@ -56,15 +57,15 @@ pub static VOLUME_ATTACHMENT: Kind = Kind {
     ..Kind::STORED
 };
 
-/// Name of the index by the PersistentVolume that is attached.
+/// The index by PersistentVolume name.
 pub const BY_VOLUME: &str = "volume";
 
-/// Name of the index by node.
+/// The index by node name.
 pub const BY_NODE: &str = "node";
 
 const SPEC: Path<'static> = Path::new("spec");
 
-/// Most bytes of what a driver notes of an attachment.
+/// Maximum size of `status.attachmentMetadata`, in bytes.
 const METADATA_MAX: usize = 256 * 1024;
 
 fn prepare_create(attachment: &mut Value, _: &Ctx) {

@@ -1,5 +1,6 @@
-//! VolumeAttributesClass: what of a driver's volumes may be changed while they live. Spec:
-//! <https://kubernetes.io/docs/concepts/storage/volume-attributes-classes/>.
+//! VolumeAttributesClass: driver parameters that can be changed on an existing volume.
+//!
+//! See <https://kubernetes.io/docs/concepts/storage/volume-attributes-classes/>.
 
 use serde_json::Value;
 
@@ -21,18 +22,18 @@ pub static VOLUME_ATTRIBUTES_CLASS: Kind = Kind {
     short_names: &["vac"],
     type_name: "io.k8s.api.storage.v1.VolumeAttributesClass",
     storage: Some(Storage { prefix: "storage.k8s.io/volumeattributesclasses", other: None }),
-    columns: &[NAME, Column::text("DriverName", "Of whose volumes.", 0, |one, _| text(one, "/driverName").into()), AGE],
+    columns: &[NAME, Column::text("DriverName", "The CSI driver that the class applies to.", 0, |one, _| text(one, "/driverName").into()), AGE],
     hooks: Hooks { validate, validate_update, ..Hooks::NONE },
     ..Kind::STORED
 };
 
-/// Finalizer of one that volumes or claims may have.
+/// The finalizer that blocks deletion while volumes or claims use the class.
 pub const PROTECTION: &str = "kubernetes.io/vac-protection";
 
-/// Name of the index of claims, and of that of volumes, by the classes that they [name](named_by).
+/// The index of claims, and that of volumes, by [`referenced_classes`].
 pub const BY_ATTRIBUTES: &str = "attributesClass";
 
-/// The classes that a claim or a volume has, had until now, or is to get.
+/// Returns the requested, current and target attribute classes of a claim or volume.
 #[must_use]
 pub fn named_by(object: &Value) -> Vec<String> {
     const FIELDS: [&str; 3] = [

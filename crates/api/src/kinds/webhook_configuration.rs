@@ -1,5 +1,6 @@
-//! Webhooks: who is asked about requests before they are stored, to change or to refuse them. Both kinds differ in little. Spec:
-//! <https://kubernetes.io/docs/reference/access-authn-authz/extensible-admission-controllers/>.
+//! MutatingWebhookConfiguration and ValidatingWebhookConfiguration, which register admission webhooks.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/extensible-admission-controllers/>.
 
 use std::collections::BTreeSet;
 
@@ -63,16 +64,16 @@ pub static VALIDATING: Kind = Kind {
     hooks: HOOKS,
 };
 
-/// Their group: what is in it is asked of nobody, so that a webhook cannot keep itself from being mended.
+/// The API group. Its resources bypass webhooks, so that a broken webhook cannot block its own repair.
 pub const GROUP: &str = "admissionregistration.k8s.io";
 
 const COLUMNS: &[Column] =
-    &[NAME, number("Webhooks", "How many there are.", |object, _| items(object, "/webhooks").len().into()), AGE];
+    &[NAME, number("Webhooks", "The number of webhooks.", |object, _| items(object, "/webhooks").len().into()), AGE];
 
 const HOOKS: Hooks =
     Hooks { default, prepare_create, prepare_update, validate, unconditional_update: false, ..Hooks::NONE };
 
-/// Longest that a webhook may be waited for, in seconds.
+/// Maximum `timeoutSeconds`.
 const TIMEOUT_MAX: i64 = 30;
 
 fn default(object: &mut Value) {
@@ -173,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_wrong_with_a_webhook_is_told() {
+    fn reports_invalid_webhooks() {
         let check = |change: Value, expect: &[&str]| {
             let mut webhook = json!({
                 "name": "a.example.com", "sideEffects": "None", "admissionReviewVersions": ["v1"],

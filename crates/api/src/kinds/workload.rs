@@ -1,5 +1,6 @@
-//! What the kinds that make pods from a template share: defaults, checks, columns, and the part `scale`.
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/>.
+//! Defaults, validation, columns and subresources shared by the kinds that create pods from a template.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/>.
 
 use serde_json::{Value, json};
 
@@ -22,22 +23,22 @@ pub(super) const SPEC: Path<'static> = Path::new("spec");
 
 pub(super) const STATUS: Path<'static> = Path::new("status");
 
-/// What a number must be that counts something.
+/// The error message for a negative count.
 pub(super) const NOT_NEGATIVE: &str = "must be greater than or equal to 0";
 
-/// Names of the containers.
+/// The Containers column.
 pub(super) const CONTAINERS: Column =
     Column::text("Containers", "Names of the containers.", 1, |object, _| containers(object, "/name").into());
 
-/// Their images.
+/// The Images column.
 pub(super) const IMAGES: Column =
     Column::text("Images", "Images of the containers.", 1, |object, _| containers(object, "/image").into());
 
-/// Which pods are meant.
+/// The Selector column.
 pub(super) const SELECTOR: Column =
     Column::text("Selector", "Labels of the pods.", 1, |object, _| selector_text(object).into());
 
-/// A column of a number at a JSON pointer.
+/// Creates an integer column.
 pub(super) const fn number(
     name: &'static str,
     description: &'static str,
@@ -46,13 +47,13 @@ pub(super) const fn number(
     Column { r#type: "integer", ..Column::text(name, description, 0, cell) }
 }
 
-/// The number at a JSON pointer; absent reads as 0.
+/// Returns the integer at a JSON pointer, or 0 if it is absent.
 #[must_use]
 pub fn count(object: &Value, pointer: &str) -> i64 {
     object.pointer(pointer).and_then(Value::as_i64).unwrap_or_default()
 }
 
-/// What is told of its template.
+/// Returns the warnings for a workload's pod template.
 pub(super) fn warnings(object: &Value) -> Vec<String> {
     let mut told = Vec::new();
     if let Some(pods) = object.pointer("/spec/template") {
@@ -61,8 +62,7 @@ pub(super) fn warnings(object: &Value) -> Vec<String> {
     told
 }
 
-/// The selector of a workload's pods, either labels that they must have or a selector object; one that cannot be read
-/// selects nothing.
+/// Parses a workload's pod selector, which is a label map or a LabelSelector. An invalid selector matches nothing.
 #[must_use]
 pub fn selector(object: &Value) -> selector::Labels {
     let selector = object.pointer("/spec/selector").unwrap_or(&Value::Null);
@@ -84,7 +84,7 @@ fn selector_text(object: &Value) -> String {
     if selector.is_empty() { NONE.to_owned() } else { selector }
 }
 
-/// The part `status` of a kind.
+/// Creates the `status` subresource of a kind.
 pub(super) const fn status(
     kind: &'static str,
     type_name: &'static str,
@@ -93,26 +93,26 @@ pub(super) const fn status(
     Subresource { name: "status", group: "", version: "", kind, type_name, verbs: super::STATUS_VERBS, prepare_update }
 }
 
-/// Sets a field of `spec` that is absent.
+/// Sets a field of `spec` if it is absent.
 pub(super) fn fill(object: &mut Value, field: &str, value: impl Into<Value>) {
     let Some(spec) = child(object, "spec") else { return };
     spec.entry(field).or_insert_with(|| value.into());
 }
 
-/// Defaults of the template, where there is one.
+/// Applies defaults to the pod template, if there is one.
 pub(super) fn default_template(object: &mut Value) {
     if let Some(template) = object.pointer_mut("/spec/template") {
         template::default(template);
     }
 }
 
-/// A new object counts its generations from 1; its status is for its controller to say.
+/// Sets the generation to 1 and replaces the client's status with `status`.
 pub(super) fn prepare_create(object: &mut Value, status: Value) {
     meta::set_generation(object, 1);
     object["status"] = status;
 }
 
-/// The status stays; a changed spec is a new generation.
+/// Restores the status, and increments the generation if the spec changed.
 pub(super) fn prepare_update(new: &mut Value, old: &Value) {
     carry_over(new, old, "status");
     if new.get("spec") != old.get("spec") {
@@ -120,7 +120,7 @@ pub(super) fn prepare_update(new: &mut Value, old: &Value) {
     }
 }
 
-/// A number that must not be below 0.
+/// Checks that a field is not negative.
 pub(super) fn not_negative(object: &Value, parent: &Path<'_>, field: &str, errors: &mut Errors) {
     let pointer = format!("/{parent}/{field}").replace('.', "/");
     if let Some(number) = object.pointer(&pointer).and_then(Value::as_i64).filter(|number| *number < 0) {
@@ -128,19 +128,19 @@ pub(super) fn not_negative(object: &Value, parent: &Path<'_>, field: &str, error
     }
 }
 
-/// What kinds say differently of the same mistakes in selector and template.
+/// The differences between kinds in selector and template validation.
 pub(super) struct PodWords {
-    /// Whether the selector must be given.
+    /// Whether the selector is required.
     pub(super) required: bool,
-    /// Of a selector that says nothing.
+    /// The message for an empty selector.
     pub(super) empty: &'static str,
-    /// Of one that cannot be read; `None`: its parts were told of, and the template is looked at all the same.
+    /// The message for an invalid selector. With `None`, no further error is added and the template is still validated.
     pub(super) unreadable: Option<&'static str>,
-    /// The kind that refuses `activeDeadlineSeconds`.
+    /// The kind named in the `activeDeadlineSeconds` error.
     pub(super) kind: &'static str,
 }
 
-/// Those of Deployments and ReplicaSets.
+/// The settings for Deployments and ReplicaSets.
 pub(super) const REPLICATED: PodWords = PodWords {
     required: true,
     empty: "empty selector is invalid for deployment",
@@ -148,7 +148,7 @@ pub(super) const REPLICATED: PodWords = PodWords {
     kind: "ReplicaSet",
 };
 
-/// Selector and template, which must agree, of a kind whose pods run until they are deleted.
+/// Validates the selector and template of a workload whose pods run until they are deleted.
 pub(super) fn validate_pods(object: &Value, words: &PodWords, errors: &mut Errors) {
     let (at, wanted) = (SPEC.child("selector"), object.pointer("/spec/selector").filter(|one| one.is_object()));
     match wanted {
@@ -169,13 +169,13 @@ pub(super) fn validate_pods(object: &Value, words: &PodWords, errors: &mut Error
     }
 }
 
-/// Whether a selector object says nothing.
+/// Returns whether a LabelSelector has no requirements.
 fn is_empty_selector(wanted: &Value) -> bool {
     let entries = |field| wanted.get(field).is_some_and(|one| one != &json!({}) && one != &json!([]));
     !entries("matchLabels") && !entries("matchExpressions")
 }
 
-/// The template, which the selector must match, of a kind whose pods run until they are deleted.
+/// Validates the template of a workload whose pods run until they are deleted. The selector must match its labels.
 pub(super) fn validate_template(object: &Value, selector: &selector::Labels, kind: &str, errors: &mut Errors) {
     let (at, empty) = (SPEC.child("template"), json!({}));
     let template = object.pointer("/spec/template").unwrap_or(&empty);
@@ -196,7 +196,7 @@ pub(super) fn validate_template(object: &Value, selector: &selector::Labels, kin
     }
 }
 
-/// The selector stays as it is.
+/// Checks that the selector is unchanged.
 pub(super) fn validate_selector_stays(new: &Value, old: &Value, errors: &mut Errors) {
     let selector = |object: &Value| object.pointer("/spec/selector").cloned().unwrap_or_default();
     if selector(new) != selector(old) {
@@ -204,7 +204,8 @@ pub(super) fn validate_selector_stays(new: &Value, old: &Value, errors: &mut Err
     }
 }
 
-/// Counts of a status: none below 0, and none of these above another.
+/// Checks that status counters are not negative. Each entry of `limits` is a counter, the counter that bounds it, and
+/// the message.
 pub(super) fn validate_counts(object: &Value, counts: &[&str], limits: &[(&str, &str, &str)], errors: &mut Errors) {
     for count in counts {
         not_negative(object, &STATUS, count, errors);
@@ -217,7 +218,7 @@ pub(super) fn validate_counts(object: &Value, counts: &[&str], limits: &[(&str, 
     }
 }
 
-/// Names that were taken are counted, and never forgotten.
+/// Checks that `collisionCount` does not decrease.
 pub(super) fn validate_collisions(new: &Value, old: &Value, errors: &mut Errors) {
     let collisions = |object| count(object, "/status/collisionCount");
     if collisions(new) < collisions(old) {

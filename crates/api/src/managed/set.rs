@@ -1,14 +1,14 @@
-//! Sets of fields: what a manager owns. In JSON as FieldsV1, upstream's format of `metadata.managedFields[].fieldsV1`.
+//! Sets of field paths, serialized as FieldsV1 in `metadata.managedFields[].fieldsV1`.
 //!
-//! Main type: [`Set`], a tree whose keys are path elements in their FieldsV1 spelling: `f:name` a field or map
-//! entry, `k:{"name":"a"}` a list item by keys, `v:"a"` one by value, `i:0` one by place.
-//! Spec: <https://kubernetes.io/docs/reference/using-api/server-side-apply/#managed-fields>.
+//! A [`Set`] is a tree keyed by FieldsV1 path elements: `f:name` for a field or map entry, `k:{"name":"a"}` for a list
+//! item by keys, `v:"a"` by value, and `i:0` by index. See
+//! <https://kubernetes.io/docs/reference/using-api/server-side-apply/#managed-fields>.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
-/// Deepest FieldsV1 read; beyond what any type nests.
+/// Maximum depth of parsed FieldsV1. No type nests this deep.
 const DEPTH_MAX: usize = 100;
 
 /// A set of field paths.
@@ -23,19 +23,19 @@ pub(super) struct Entry {
 }
 
 impl Set {
-    /// The empty set.
+    /// Creates an empty set.
     #[must_use]
     pub const fn new() -> Self {
         Self(BTreeMap::new())
     }
 
-    /// Whether nothing is in it.
+    /// Returns whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Adds one path; the empty path is nothing.
+    /// Adds a path. An empty path is ignored.
     pub fn insert<S: AsRef<str>>(&mut self, path: &[S]) {
         let Some((first, rest)) = path.split_first() else { return };
         let entry = self.0.entry(first.as_ref().to_owned()).or_default();
@@ -58,24 +58,24 @@ impl Set {
         self.0.values().map(|entry| usize::from(entry.member) + entry.below.len()).sum()
     }
 
-    /// Whether exactly this path is in it.
+    /// Returns whether this top-level element is itself a member.
     #[must_use]
     pub fn has(&self, element: &str) -> bool {
         self.0.get(element).is_some_and(|entry| entry.member)
     }
 
-    /// What is in it below this element.
+    /// Returns the subset below a top-level element, if it is not empty.
     #[must_use]
     pub fn below(&self, element: &str) -> Option<&Self> {
         self.0.get(element).map(|entry| &entry.below).filter(|below| !below.is_empty())
     }
 
-    /// Elements at the top that are in it or have something below.
+    /// Returns the top-level elements that are members or have members below them.
     pub fn elements(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }
 
-    /// In either.
+    /// Returns the union of two sets.
     #[must_use]
     pub fn union(&self, other: &Self) -> Self {
         let mut all = self.clone();
@@ -93,7 +93,7 @@ impl Set {
         }
     }
 
-    /// In this, not in the other; a path below a removed one stays unless it is removed too.
+    /// Returns the paths that are not in `other`. Removing a path does not remove the paths below it.
     #[must_use]
     pub fn difference(&self, other: &Self) -> Self {
         let left = self.0.iter().filter_map(|(element, entry)| {
@@ -104,7 +104,7 @@ impl Set {
         Self(left.collect())
     }
 
-    /// In both.
+    /// Returns the intersection of two sets.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
         let both = self.0.iter().filter_map(|(element, entry)| {
@@ -114,7 +114,7 @@ impl Set {
         Self(both.collect())
     }
 
-    /// Without these top-level fields and everything below them.
+    /// Removes these top-level fields and everything below them.
     #[must_use]
     pub fn without_fields(mut self, fields: &[&str]) -> Self {
         let ignored = |element: &str| element.strip_prefix("f:").is_some_and(|field| fields.contains(&field));
@@ -122,7 +122,7 @@ impl Set {
         self
     }
 
-    /// The set with every path on the way to a member made a member where `rule` says so of it.
+    /// Returns a copy in which each ancestor of a member is also a member if `rule` accepts its path.
     #[must_use]
     pub(crate) fn map_members(&self, rule: &dyn Fn(&[&str]) -> bool) -> Self {
         self.map_below(&mut Vec::new(), rule)
@@ -140,7 +140,7 @@ impl Set {
         mapped
     }
 
-    /// All paths in it, in order, as messages spell them: `.spec.containers[name="a"].image`.
+    /// Returns all paths in order, formatted for messages: `.spec.containers[name="a"].image`.
     #[must_use]
     pub fn paths(&self) -> Vec<String> {
         self.first_paths(usize::MAX)
@@ -164,7 +164,7 @@ impl Set {
         }
     }
 
-    /// As FieldsV1.
+    /// Serializes the set as FieldsV1.
     #[must_use]
     pub fn to_json(&self) -> Value {
         let entries = self.0.iter().map(|(element, entry)| {
@@ -177,7 +177,7 @@ impl Set {
         Value::Object(entries.collect())
     }
 
-    /// From FieldsV1; `None` where it is malformed.
+    /// Parses FieldsV1. Returns `None` if it is malformed.
     #[must_use]
     pub fn from_json(fields: &Value) -> Option<Self> {
         Self::read(fields, DEPTH_MAX)
@@ -201,7 +201,7 @@ impl Entry {
     }
 }
 
-/// A path element in the one spelling that compares bytewise; `None` if it is none.
+/// Normalizes a path element so that equal elements have equal bytes. Returns `None` if it is invalid.
 fn normal(element: &str) -> Option<String> {
     let (kind, rest) = element.split_once(':')?;
     match kind {
@@ -213,7 +213,7 @@ fn normal(element: &str) -> Option<String> {
     }
 }
 
-/// A path element as messages spell it.
+/// Formats a path element for messages.
 fn spell(element: &str) -> String {
     let (kind, rest) = element.split_once(':').unwrap_or(("f", element));
     let keys = || serde_json::from_str::<Map<String, Value>>(rest).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Entries as kube-apiserver writes them.
+//! Tests that managed fields entries match those of kube-apiserver.
 
 use super::*;
 use crate::facts;
@@ -26,7 +26,7 @@ fn object(data: Value) -> Value {
 }
 
 #[test]
-fn the_creator_owns_what_it_wrote() {
+fn creator_owns_written_fields() {
     let made = written(None, object(json!({"k": "v"})), &writer("kubectl", "t1"));
     let expect = json!([{
         "apiVersion": "v1", "fieldsType": "FieldsV1", "manager": "kubectl", "operation": "Update", "time": "t1",
@@ -35,9 +35,9 @@ fn the_creator_owns_what_it_wrote() {
     assert_eq!(made["metadata"]["managedFields"], expect);
 }
 
-/// Objects that upstream's types hold by value are there before anybody writes in them.
+/// Structs that upstream holds by value exist before any manager writes to them.
 #[test]
-fn nobody_owns_what_was_always_there() {
+fn by_value_structs_are_unowned() {
     let ty = facts::of_kind("apps", "v1", "Deployment").expect("built in");
     let template = json!({ "metadata": { "labels": { "a": "b" } }, "spec": { "containers": [{ "name": "c", "resources": { "limits": { "cpu": "1" } } }] } });
     let strategy = json!({ "rollingUpdate": { "maxSurge": 1 }, "type": "RollingUpdate" });
@@ -55,7 +55,7 @@ fn nobody_owns_what_was_always_there() {
 }
 
 #[test]
-fn a_change_moves_ownership_and_a_removal_ends_it() {
+fn change_transfers_and_removal_drops_ownership() {
     let made = written(None, object(json!({"k": "v", "l": "w"})), &writer("a", "t1"));
     let mut change = made.clone();
     change["data"] = json!({"k": "other"});
@@ -65,7 +65,7 @@ fn a_change_moves_ownership_and_a_removal_ends_it() {
 }
 
 #[test]
-fn writing_the_same_again_changes_nothing() {
+fn identical_write_changes_nothing() {
     let made = written(None, object(json!({"k": "v"})), &writer("a", "t1"));
     assert_eq!(written(Some(&made), made.clone(), &writer("a", "t2")), made);
     assert_eq!(written(Some(&made), object(json!({"k": "v"})), &writer("b", "t2")), made);
@@ -101,7 +101,7 @@ fn old_update_managers_are_merged() {
 }
 
 #[test]
-fn sets_read_back_and_obey_set_algebra() {
+fn sets_round_trip_and_obey_set_algebra() {
     let json = json!({"f:a": {".": {}, "f:b": {}}, "f:l": {"k:{\"name\":\"x\"}": {".": {}, "f:name": {}}, "v:\"z\"": {}}, "f:s": {}});
     let set = Set::from_json(&json).unwrap();
     assert_eq!(set.to_json(), json);

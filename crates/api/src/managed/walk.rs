@@ -1,7 +1,7 @@
-//! Field sets of values: of one value, of the change between two, and a value without a set of fields.
+//! Computes the field set of a value, compares two values, and removes a field set from a value. The parser bounds the
+//! recursion depth.
 //!
-//! Main functions: [`fields_of`], [`compare`], [`remove`]. Depth is bounded by the parser that read the values.
-//! Spec: <https://kubernetes.io/docs/reference/using-api/server-side-apply/#merge-strategy>.
+//! See <https://kubernetes.io/docs/reference/using-api/server-side-apply/#merge-strategy>.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,19 +13,19 @@ use crate::{
     schema::{Kind, Node},
 };
 
-/// Which fields a change touched.
+/// The fields affected by a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// There after, not before.
+    /// Fields present only in the new value.
     pub added: Set,
-    /// There before and after, with another value.
+    /// Fields present in both, with different values.
     pub modified: Set,
-    /// There before, not after.
+    /// Fields present only in the old value.
     pub removed: Set,
 }
 
 impl Changes {
-    /// Without what lies under these top-level fields.
+    /// Removes these top-level fields and everything below them.
     #[must_use]
     pub fn without_fields(self, fields: &[&str]) -> Self {
         let without = |set: Set| set.without_fields(fields);
@@ -33,7 +33,7 @@ impl Changes {
     }
 }
 
-/// Every field that a configuration names.
+/// Returns the set of fields that a configuration specifies.
 #[must_use]
 pub fn fields_of(value: &Value, node: Node) -> Set {
     collect(value, node).below
@@ -62,7 +62,7 @@ fn collect(value: &Value, node: Node) -> Entry {
     Entry { member: false, below }
 }
 
-/// What became of each field; `None` stands for nothing at all.
+/// Compares two values field by field. `None` is an absent value.
 #[must_use]
 pub fn compare(old: Option<&Value>, new: Option<&Value>, node: Node) -> Changes {
     let Delta { added, modified, removed } = compare_at(old, new, node);
@@ -153,7 +153,7 @@ fn is_empty(value: Option<&Value>) -> bool {
     }
 }
 
-/// The value without these fields; `None` where nothing is left of an object or list.
+/// Returns the value without these fields, or `None` if that empties an object or list.
 #[must_use]
 pub(crate) fn remove(value: &Value, gone: &Set, node: Node) -> Option<Value> {
     match (node.kind, value) {
@@ -187,7 +187,7 @@ fn keep(value: &Value, gone: &Set, element: &str, node: Node) -> Option<Value> {
     }
 }
 
-/// Items by path element, in the elements' order; duplicates stand together.
+/// Groups list items by path element. Duplicates share a group.
 pub(crate) fn group(items: &[Value], node: Node) -> BTreeMap<String, Vec<&Value>> {
     let mut groups: BTreeMap<String, Vec<&Value>> = BTreeMap::new();
     for (index, item) in items.iter().enumerate() {
@@ -196,7 +196,7 @@ pub(crate) fn group(items: &[Value], node: Node) -> BTreeMap<String, Vec<&Value>
     groups
 }
 
-/// The path element of a list item. An item without any of its keys goes by its place.
+/// Returns the path element of a list item. An item that has none of its keys is identified by its index.
 pub(crate) fn element(item: &Value, index: usize, node: Node) -> String {
     match node.kind {
         Kind::Set(_) => format!("v:{item}"),

@@ -1,20 +1,22 @@
-//! What upstream's JSON Patch accepts beyond RFC 6902, and clients rely on: indices from the end, the test that a field is
-//! absent (`{"op": "test", "path": "/metadata/finalizers", "value": null}`), and `replace` of a field that is not there yet, as Vault
-//! labels its pods. Main functions: [`tests_absence`], [`from_the_start`], [`of_absent`].
-//! Spec: <https://github.com/evanphx/json-patch/blob/v4.12.0/README.md>, which the API server applies patches with.
+//! Extensions to RFC 6902 that upstream's JSON Patch accepts and clients rely on.
+//!
+//! They are negative indexes, testing that a field is absent (`{"op": "test", "path": "/metadata/finalizers", "value":
+//! null}`), and `replace` of a missing field, which Vault uses to label its pods. See
+//! <https://github.com/evanphx/json-patch/blob/v4.12.0/README.md>, the library that upstream uses.
 
 use json_patch::jsonptr::{Pointer, PointerBuf, Token};
 use json_patch::{AddOperation, PatchOperation};
 use serde_json::Value;
 
-/// Whether it tests that an object lacks a field, or has null there, and that is so.
+/// Returns whether the operation is a `test` for null on a field that is absent or null.
 pub(super) fn tests_absence(object: &Value, operation: &PatchOperation) -> bool {
     let PatchOperation::Test(test) = operation else { return false };
     test.value.is_null()
         && (lacks(object, &test.path) || object.pointer(test.path.as_str()).is_some_and(Value::is_null))
 }
 
-/// `replace` of a field that an object lacks adds it, and `copy` of one adds null; of an index that a list lacks both fail.
+/// Rewrites `replace` of a missing field to `add`, and `copy` from a missing field to adding null. Both still fail for
+/// a missing list index.
 pub(super) fn of_absent(object: &Value, operation: PatchOperation) -> PatchOperation {
     match operation {
         PatchOperation::Replace(replace) if lacks(object, &replace.path) => {
@@ -27,14 +29,14 @@ pub(super) fn of_absent(object: &Value, operation: PatchOperation) -> PatchOpera
     }
 }
 
-/// Whether the path ends at a field that its object, which is there, does not have.
+/// Returns whether the path's parent is an object that lacks the final field.
 fn lacks(object: &Value, path: &Pointer) -> bool {
     let Some((parent, field)) = path.split_back() else { return false };
     let parent = object.pointer(parent.as_str()).and_then(Value::as_object);
     parent.is_some_and(|parent| !parent.contains_key(&*field.decoded()))
 }
 
-/// The operation with each index that counts from the end of its list (`-1` is the last item) counted from the start.
+/// Resolves the negative indexes in an operation's paths. `-1` is the last item.
 pub(super) fn from_the_start(object: &Value, mut operation: PatchOperation) -> PatchOperation {
     match &mut operation {
         PatchOperation::Add(add) => add.path = counted(object, &add.path, 1),
@@ -45,7 +47,7 @@ pub(super) fn from_the_start(object: &Value, mut operation: PatchOperation) -> P
             (copy.from, copy.path) = (counted(object, &copy.from, 0), counted(object, &copy.path, 1));
         }
         PatchOperation::Move(moved) => {
-            // Within a list, what is added was taken out before.
+            // A move within one list does not change its length.
             let grown = usize::from(moved.from.parent() != moved.path.parent());
             (moved.from, moved.path) = (counted(object, &moved.from, 0), counted(object, &moved.path, grown));
         }
@@ -53,7 +55,8 @@ pub(super) fn from_the_start(object: &Value, mut operation: PatchOperation) -> P
     operation
 }
 
-/// `grown`: by how many items the list at the end of the path is longer afterwards; `-1` is the last of those.
+/// Resolves the negative indexes in a path. `grown` is the number of items that the operation adds to the final list;
+/// `-1` is the last position afterwards.
 fn counted(object: &Value, path: &Pointer, grown: usize) -> PointerBuf {
     let last = path.count().saturating_sub(1);
     let mut at = Some(object);
@@ -68,7 +71,7 @@ fn counted(object: &Value, path: &Pointer, grown: usize) -> PointerBuf {
     PointerBuf::from_tokens(tokens)
 }
 
-/// `None` where the index is none from the end, or lies before the start.
+/// Resolves a negative index. Returns `None` if the token is not one or is out of range.
 fn from_end(token: &Token<'_>, length: usize) -> Option<Token<'static>> {
     let back: usize = token.encoded().strip_prefix('-')?.parse().ok()?;
     (back > 0).then(|| length.checked_sub(back)).flatten().map(Token::from)

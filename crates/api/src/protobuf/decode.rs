@@ -1,4 +1,4 @@
-//! Reads objects as clients send them. Main entry: [`decode`].
+//! Decodes protobuf request bodies into JSON values.
 
 use super::{
     MAGIC, SCHEMA, is_absent,
@@ -13,38 +13,39 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-/// How deep messages nest. Built-in types reach 20; only CRD schemas recurse, and JSON bodies have a bound like this.
+/// Maximum nesting depth of messages. Built-in types reach 20, and only CRD schemas are recursive. JSON bodies have a
+/// similar limit.
 const DEPTH: usize = 100;
 
-/// Found in every group, so its name and not its group tells the type.
+/// `DeleteOptions` exists in every group, so it is identified by its kind alone.
 const DELETE_OPTIONS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";
 
-/// Why a body cannot be decoded. All are the client's mistake.
+/// An error from decoding a body. All are client errors.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum DecodeError {
-    /// Does not begin as the encoding does.
+    /// The body lacks the protobuf prefix.
     #[error("provided data does not appear to be a protobuf message, expected prefix {:?}", MAGIC)]
     NotProtobuf,
-    /// Ends early, or has a field of a type it cannot have.
-    #[error("the body is no well-formed protobuf message")]
+    /// The body is truncated, or a field has the wrong wire type.
+    #[error("the body is not a well-formed protobuf message")]
     Malformed,
-    /// Nested deeper than any object is.
+    /// The nesting depth limit is exceeded.
     #[error("the body nests deeper than {DEPTH} messages")]
     TooDeep,
-    /// Not a kind whose message we know.
+    /// The kind has no known protobuf schema.
     #[error("no kind \"{kind}\" is registered for version \"{api_version}\" in protobuf")]
     UnknownKind {
-        /// Its `apiVersion`.
+        /// The body's `apiVersion`.
         api_version: String,
-        /// Its `kind`.
+        /// The body's `kind`.
         kind: String,
     },
 }
 
-/// The object in a request body, as if it had been sent as JSON.
+/// Decodes a request body into the equivalent JSON value.
 ///
 /// # Errors
-/// When it is not the encoding of one object of a built-in kind.
+/// Fails if the body is not a single encoded object of a built-in kind.
 pub fn decode(body: &[u8]) -> Result<Value, DecodeError> {
     let envelope = body.strip_prefix(MAGIC).ok_or(DecodeError::NotProtobuf)?;
     let (mut api_version, mut kind, mut raw) = (String::new(), String::new(), &[][..]);
@@ -70,7 +71,7 @@ pub fn decode(body: &[u8]) -> Result<Value, DecodeError> {
     Ok(object.into())
 }
 
-/// What a Secret's `stringData` holds ends up in `data`, byte by byte. What is no text goes there at once: JSON could not carry it.
+/// Moves non-UTF-8 values of a Secret's `stringData` directly to `data`, because a JSON string cannot hold them.
 fn keep_bytes(secret: &[u8], object: &mut Map<String, Value>) -> Result<(), DecodeError> {
     const STRING_DATA: u32 = 4;
     for field in Reader::new(secret) {
@@ -103,7 +104,8 @@ fn read(ty: &'static Type, bytes: &[u8], depth: usize) -> Result<Map<String, Val
     Ok(object)
 }
 
-/// Reads the fields of one message into `object`. `via`: the embedded messages that we are in, for JSON has none of them.
+/// Decodes the fields of one message into `object`. `via` is the path of enclosing embedded messages, which JSON
+/// inlines.
 fn fill(
     ty: &'static Type,
     via: &[u32],
@@ -157,7 +159,7 @@ fn take(
     Ok(())
 }
 
-/// One occurrence of a repeated field: one element, or several packed numbers.
+/// Decodes one occurrence of a repeated field: a single element or several packed numbers.
 fn elements(element: Shape, value: &wire::Value<'_>, depth: usize) -> Result<Vec<Value>, DecodeError> {
     match (element, value) {
         (Shape::Int32 | Shape::Int64 | Shape::Bool, wire::Value::Bytes(packed)) => wire::packed(packed)?
@@ -168,7 +170,7 @@ fn elements(element: Shape, value: &wire::Value<'_>, depth: usize) -> Result<Vec
     }
 }
 
-/// A list that is a message of its own.
+/// Decodes a list that is wrapped in its own message.
 fn list_message(element: Shape, bytes: &[u8], depth: usize) -> Result<Value, DecodeError> {
     let mut list = Vec::new();
     for part in Reader::new(bytes) {
@@ -180,7 +182,7 @@ fn list_message(element: Shape, bytes: &[u8], depth: usize) -> Result<Value, Dec
 }
 
 fn map_entry(element: Shape, wrapped: bool, bytes: &[u8], depth: usize) -> Result<(String, Value), DecodeError> {
-    // What an entry leaves out is empty.
+    // An omitted key or value is empty.
     let (mut key, mut content) = (String::new(), wire::Value::Bytes(&[]));
     for part in Reader::new(bytes) {
         match part? {
@@ -215,7 +217,7 @@ fn single(shape: Shape, value: &wire::Value<'_>, depth: usize) -> Result<Value, 
     })
 }
 
-/// The last field of this number in the message.
+/// Returns the last occurrence of a field in a message.
 fn part<'a>(value: &wire::Value<'a>, wanted: u32) -> Result<Option<wire::Value<'a>>, DecodeError> {
     let mut found = None;
     for field in Reader::new(value.bytes()?) {
@@ -227,7 +229,7 @@ fn part<'a>(value: &wire::Value<'a>, wanted: u32) -> Result<Option<wire::Value<'
     Ok(found)
 }
 
-/// `seconds` 1, `nanos` 2. All zero is no time.
+/// Decodes a timestamp: `seconds` = 1, `nanos` = 2. The zero time becomes null.
 fn time(bytes: &[u8], micros: bool) -> Result<Value, DecodeError> {
     let value = wire::Value::Bytes(bytes);
     let number = |field| part(&value, field)?.map_or(Ok(0), |value| value.number());
@@ -239,7 +241,7 @@ fn time(bytes: &[u8], micros: bool) -> Result<Value, DecodeError> {
     Ok(if micros { meta::micro_time(time).into() } else { meta::time(time).into() })
 }
 
-/// `type` 1 (0 integer, 1 string), `intVal` 2, `strVal` 3.
+/// Decodes an IntOrString: `type` = 1 (0 for integer, 1 for string), `intVal` = 2, `strVal` = 3.
 fn int_or_string(value: &wire::Value<'_>) -> Result<Value, DecodeError> {
     let kind = part(value, 1)?.map_or(Ok(0), |value| value.number())?;
     Ok(match kind {
@@ -248,13 +250,13 @@ fn int_or_string(value: &wire::Value<'_>) -> Result<Value, DecodeError> {
     })
 }
 
-/// `raw` 1: JSON text.
+/// Decodes a message whose field 1, `raw`, is JSON text.
 fn raw_json(value: &wire::Value<'_>) -> Result<Value, DecodeError> {
     let Some(raw) = part(value, 1)? else { return Ok(Value::Null) };
     serde_json::from_slice(raw.bytes()?).map_err(|_| DecodeError::Malformed)
 }
 
-/// `schema` and the other choice: `schema` 1 and a list 2, but `allows` 1 and `schema` 2 in the case of a bool.
+/// Decodes a schema-or-list union (`schema` = 1, list = 2) or a schema-or-bool union (`allows` = 1, `schema` = 2).
 fn schema_or(shape: Shape, value: &wire::Value<'_>, depth: usize) -> Result<Value, DecodeError> {
     let schema_number = if shape == Shape::SchemaOrBool { 2 } else { 1 };
     let ty = facts::ty(SCHEMA);

@@ -1,8 +1,8 @@
-//! Writes messages: the mirror of the decoder, on the same facts. Main entry: [`message`].
+//! Encodes JSON values as protobuf messages, using the same schemas as the decoder.
 //!
-//! What JSON has is written, an empty value too, and nothing else. Go also writes the empty values of fields that are no
-//! pointers; whoever reads finds the same object either way, for absent means empty there. Lists and maps without an item are
-//! nothing in protobuf. Leaves out what is not of its field's shape, which no object that was accepted has.
+//! Exactly the fields present in the JSON are written, even if empty. Go also writes empty non-pointer fields, but a
+//! reader sees the same object, because absent means empty there. Empty lists and maps have no encoding. Values of the
+//! wrong type are skipped; accepted objects have none.
 
 use super::wire::Writer;
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde_json::{Map, Value};
 
-/// The message of an object of this type.
+/// Encodes an object of this type, without the envelope.
 #[must_use]
 pub fn message(ty: &'static Type, object: &Value) -> Vec<u8> {
     let mut out = Writer::default();
@@ -22,12 +22,12 @@ pub fn message(ty: &'static Type, object: &Value) -> Vec<u8> {
     out.into_bytes()
 }
 
-/// Messages that are open around a field, as JSON has none of them: their numbers and where they begin.
+/// The open embedded messages, which JSON inlines: their field numbers and start offsets.
 #[derive(Default)]
 struct Embedded(Vec<(u32, usize)>);
 
 impl Embedded {
-    /// Opens and closes until just those of `via` are open.
+    /// Opens and closes messages until exactly those in `via` are open.
     fn enter(&mut self, out: &mut Writer, via: &[u32]) {
         let same = self.0.iter().zip(via).take_while(|((open, _), wanted)| open == *wanted).count();
         self.0.drain(same..).rev().for_each(|(_, start)| out.close(start));
@@ -69,7 +69,7 @@ fn list(out: &mut Writer, number: u32, element: Shape, items: &[Value]) {
     items.iter().for_each(|item| single(out, element, number, item));
 }
 
-/// A list that is a message of its own.
+/// Encodes a list that is wrapped in its own message.
 fn list_message(out: &mut Writer, number: u32, element: Shape, items: &[Value]) {
     let start = out.open(number);
     list(out, 1, element, items);
@@ -104,14 +104,14 @@ fn single(out: &mut Writer, shape: Shape, number: u32, value: &Value) {
     }
 }
 
-/// A message whose field 1 is all: `string` of a quantity, `raw` of what is JSON.
+/// Encodes a message with only field 1: `string` of a quantity, or `raw` JSON.
 fn text_message(out: &mut Writer, number: u32, text: &str) {
     let start = out.open(number);
     out.bytes(1, text.as_bytes());
     out.close(start);
 }
 
-/// `seconds` 1, `nanos` 2, as precise as the type is in JSON.
+/// Encodes a timestamp (`seconds` = 1, `nanos` = 2) with the precision that its type has in JSON.
 fn time(out: &mut Writer, shape: Shape, number: u32, text: &str) {
     let Some(time) = meta::parse_time(text) else { return };
     let nanos = if shape == Shape::MicroTime { time.subsec_nanosecond() / 1000 * 1000 } else { 0 };
@@ -121,7 +121,7 @@ fn time(out: &mut Writer, shape: Shape, number: u32, text: &str) {
     out.close(start);
 }
 
-/// `type` 1 (0 integer, 1 string), `intVal` 2, `strVal` 3.
+/// Encodes an IntOrString: `type` = 1 (0 for integer, 1 for string), `intVal` = 2, `strVal` = 3.
 fn int_or_string(out: &mut Writer, number: u32, value: &Value) {
     let text = value.as_str();
     let start = out.open(number);
@@ -131,7 +131,8 @@ fn int_or_string(out: &mut Writer, number: u32, value: &Value) {
     out.close(start);
 }
 
-/// `schema` 1 and a list 2, but `allows` 1 and `schema` 2 in the case of a bool, where a schema allows, too.
+/// Encodes a schema-or-list union (`schema` = 1, list = 2) or a schema-or-bool union (`allows` = 1, `schema` = 2). A
+/// schema implies `allows`.
 fn schema_or(out: &mut Writer, shape: Shape, number: u32, value: &Value) {
     let Some(ty) = facts::ty(super::SCHEMA) else { return };
     let start = out.open(number);

@@ -1,7 +1,7 @@
-//! What goes around messages: the envelope of an object, lists joined of items, frames of a watch. Main entry: [`encode`].
+//! Framing around protobuf messages: object envelopes, lists and watch frames.
 //!
-//! Spec: <https://kubernetes.io/docs/reference/using-api/api-concepts/#protobuf-encoding>: `k8s`, a zero byte, and a
-//! `runtime.Unknown` of `typeMeta` 1, `raw` 2, `contentEncoding` 3 and `contentType` 4.
+//! An envelope is `k8s`, a zero byte, and a `runtime.Unknown` with `typeMeta` = 1, `raw` = 2, `contentEncoding` = 3 and
+//! `contentType` = 4. See <https://kubernetes.io/docs/reference/using-api/api-concepts/#protobuf-encoding>.
 
 use super::{MAGIC, encode::message, wire};
 use crate::{
@@ -11,17 +11,17 @@ use crate::{
 use serde_json::Value;
 use wire::Writer;
 
-/// Ends every envelope: neither a content encoding nor a content type, both written as Go writes them.
+/// The end of every envelope: an empty content encoding and content type, as Go writes them.
 pub const TAIL: &[u8] = &[3 << 3 | 2, 0, 4 << 3 | 2, 0];
 
-/// Field of a list that holds an item.
+/// The field number of a list's items.
 const ITEMS: u32 = 2;
 
-/// What `metadata` of objects and of lists is, field 1 of either.
+/// The types of `metadata`, which is field 1 of both objects and lists.
 const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 const LIST_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta";
 
-/// An object in its envelope; `None` for one that is of no built-in kind, by its `apiVersion` and `kind`.
+/// Encodes an object with its envelope. Returns `None` if its `apiVersion` and `kind` are not built in.
 #[must_use]
 pub fn encode(object: &Value) -> Option<Vec<u8>> {
     let (api_version, kind) = (meta::api_version(object), meta::kind(object));
@@ -32,19 +32,19 @@ pub fn encode(object: &Value) -> Option<Vec<u8>> {
     Some([&envelope(api_version, kind, raw.len()), &*raw, TAIL].concat())
 }
 
-/// The type of a kind. The oldest documents (`APIVersions`) do not say their version.
+/// Looks up the type of a kind. Legacy documents such as `APIVersions` have no `apiVersion`.
 fn ty(api_version: &str, kind: &str) -> Option<&'static Type> {
     let (group, version) = api_version.rsplit_once('/').unwrap_or(("", api_version));
     facts::of_kind(group, if version.is_empty() { "v1" } else { version }, kind)
 }
 
-/// The message of an object's `PartialObjectMetadata`, which is `metadata` alone.
+/// Encodes an object as a `PartialObjectMetadata` message, which has only `metadata`.
 #[must_use]
 pub fn partial(object: &Value) -> Vec<u8> {
     metadata(OBJECT_META, &object["metadata"])
 }
 
-/// Field 1 with what type `name` makes of the value.
+/// Encodes `value`, of the type `name`, as field 1.
 fn metadata(name: &str, value: &Value) -> Vec<u8> {
     let mut out = Writer::default();
     if let Some(ty) = facts::ty(name) {
@@ -53,7 +53,7 @@ fn metadata(name: &str, value: &Value) -> Vec<u8> {
     out.into_bytes()
 }
 
-/// An envelope up to its message, whose `length` bytes come next, and then [`TAIL`].
+/// Encodes the start of an envelope. The caller appends the message of `length` bytes and then [`TAIL`].
 #[must_use]
 pub fn envelope(api_version: &str, kind: &str, length: usize) -> Vec<u8> {
     let mut out = Writer::after(MAGIC.to_vec());
@@ -65,7 +65,8 @@ pub fn envelope(api_version: &str, kind: &str, length: usize) -> Vec<u8> {
     out.into_bytes()
 }
 
-/// A list up to its items: those come next, each by [`push_item`], and then [`TAIL`]. `lengths`: of the items' messages.
+/// Encodes the start of a list, given the `lengths` of its item messages. The caller appends each item with
+/// [`push_item`] and then [`TAIL`].
 #[must_use]
 pub fn list(api_version: &str, kind: &str, list_meta: &Value, lengths: impl Iterator<Item = usize>) -> Vec<u8> {
     let metadata = metadata(LIST_META, list_meta);
@@ -73,18 +74,18 @@ pub fn list(api_version: &str, kind: &str, list_meta: &Value, lengths: impl Iter
     [envelope(api_version, kind, metadata.len() + items), metadata].concat()
 }
 
-/// Puts the message of one item behind a list.
+/// Appends an item's message to a list.
 pub fn push_item(list: &mut Vec<u8>, item: &[u8]) {
     let mut out = Writer::after(std::mem::take(list));
     out.bytes(ITEMS, item);
     *list = out.into_bytes();
 }
 
-/// A frame of a watch: its length in four bytes, the highest first, and a `WatchEvent` of `type` 1 and `object` 2, in whose field 1
-/// lies an object with its envelope, given in `parts`.
+/// Encodes a watch frame: a 4-byte big-endian length and a `WatchEvent` (`type` = 1, `object` = 2). Field 1 of `object`
+/// holds the enveloped object, given in `parts`.
 ///
 /// # Panics
-/// For an object of 4 GiB, a thousand times what one may be.
+/// Panics if the object reaches 4 GiB, a thousand times the size limit.
 #[must_use]
 pub fn frame(event: &str, parts: &[&[u8]]) -> Vec<u8> {
     let length: usize = parts.iter().map(|part| part.len()).sum();
@@ -100,5 +101,5 @@ pub fn frame(event: &str, parts: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
-/// Bytes of a frame's length.
+/// The size of a frame's length prefix.
 const FRAME_HEAD: usize = 4;

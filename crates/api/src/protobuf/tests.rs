@@ -1,13 +1,13 @@
-//! Bodies as clients send them, and bodies that no client sends.
+//! Tests of protobuf encoding and decoding, including malformed bodies.
 
 use super::*;
 use crate::facts;
 use proptest::prelude::*;
 use serde_json::json;
 
-/// Field `number` holding bytes.
+/// Encodes a length-delimited field.
 fn field(number: u8, content: &[u8]) -> Vec<u8> {
-    assert!(content.len() < 128 && number < 16, "one byte each is enough here");
+    assert!(content.len() < 128 && number < 16, "the tag and the length must each fit in one byte");
     [&[number << 3 | 2, content.len() as u8], content].concat()
 }
 
@@ -25,9 +25,9 @@ fn check(api_version: &str, kind: &str, raw: &[&[u8]], expect: Value) {
     assert_eq!(object, expect);
 }
 
-/// What `kubectl create configmap c33 --from-literal=a=b` of version 1.33 sends.
+/// The body is from `kubectl create configmap c33 --from-literal=a=b`, version 1.33.
 #[test]
-fn a_config_map_from_kubectl_is_read() {
+fn decodes_config_map_from_kubectl() {
     let sent = b"k8s\x00\n\x0f\n\x02v1\x12\tConfigMap\x12\x1d\n\x13\n\x03c33\x12\x00\x1a\x00\"\x00*\x002\x008\x00B\x00\x12\x06\n\x01a\
                  \x12\x01b\x1a\x00\"\x00";
     let expect =
@@ -36,11 +36,11 @@ fn a_config_map_from_kubectl_is_read() {
 }
 
 #[test]
-fn shapes_are_read() {
+fn decodes_each_shape() {
     let entry = |key: &str, value: &[u8]| [field(1, key.as_bytes()), field(2, value)].concat();
     check("v1", "Secret", &[&field(2, &entry("k", b"\x00\xff"))], json!({ "data": { "k": "AP8=" } }));
     check("v1", "Secret", &[&field(2, &field(1, b"k"))], json!({ "data": { "k": "" } }));
-    // Immutable, a pointer in Go: false was said.
+    // `immutable` is a pointer in Go, so false was set explicitly.
     check("v1", "Secret", &[&[5 << 3, 0]], json!({ "immutable": false }));
     let quantity = field(1, &entry("cpu", &field(1, b"4")));
     check("v1", "Node", &[&field(3, &quantity)], json!({ "status": { "capacity": { "cpu": "4" } } }));
@@ -82,7 +82,7 @@ fn embedded_messages_are_flat_in_json() {
     );
 }
 
-/// What is written for an object: its message, worked out by hand from the `.proto` files of the API.
+/// Asserts an object's encoding against bytes derived by hand from the API's `.proto` files.
 fn check_written(object: Value, raw: &[u8]) {
     let (api_version, kind) = (object["apiVersion"].as_str().expect("said"), object["kind"].as_str().expect("said"));
     let written = encode(&object).expect("a known kind");
@@ -91,7 +91,7 @@ fn check_written(object: Value, raw: &[u8]) {
 }
 
 #[test]
-fn messages_are_written_as_their_definitions_say() {
+fn encoding_matches_proto_definitions() {
     check_written(
         json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": "c33" },
             "data": { "b": "", "a": "b" }, "immutable": false }),
@@ -134,7 +134,7 @@ fn messages_are_written_as_their_definitions_say() {
 }
 
 #[test]
-fn what_json_flattens_is_embedded() {
+fn encodes_inlined_fields_as_embedded_messages() {
     let probe = json!({ "httpGet": { "path": "/", "port": 80 }, "periodSeconds": 9 });
     let volume = json!({ "name": "v", "secret": { "secretName": "s" } });
     check_written(
@@ -154,7 +154,7 @@ fn what_json_flattens_is_embedded() {
 }
 
 #[test]
-fn a_long_message_has_a_long_length() {
+fn long_message_has_multi_byte_length() {
     for length in [0, 1, 121, 122, 123, 16_376, 16_377, 16_378, 3 << 20] {
         let object =
             json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": "a", "uid": "b".repeat(length) } });
@@ -167,7 +167,7 @@ fn a_long_message_has_a_long_length() {
 }
 
 #[test]
-fn what_was_never_accepted_is_left_out() {
+fn skips_values_of_wrong_type() {
     let odd = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": [], "spec": { "containers": "none", "priority": "high",
         "hostNetwork": 3, "activeDeadlineSeconds": 1.5, "nobody": 1 }, "status": { "startTime": "yesterday" } });
     let empty = json!({ "apiVersion": "v1", "kind": "Pod", "spec": {}, "status": {} });
@@ -176,7 +176,7 @@ fn what_was_never_accepted_is_left_out() {
 }
 
 #[test]
-fn lists_and_frames_are_joined_of_messages() {
+fn encodes_lists_and_watch_frames() {
     let items = [message(facts::of_kind("", "v1", "Secret").expect("known"), &json!({ "type": "a" })), vec![7; 200]];
     let mut all = list("v1", "SecretList", &json!({ "resourceVersion": "9" }), items.iter().map(Vec::len));
     items.iter().for_each(|item| push_item(&mut all, item));
@@ -191,7 +191,7 @@ fn lists_and_frames_are_joined_of_messages() {
 }
 
 #[test]
-fn every_kind_starts_from_an_empty_message() {
+fn every_kind_decodes_from_empty_message() {
     for ty in facts::types() {
         let Some((group, version, kind)) = ty.kind else { continue };
         let api_version = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
@@ -200,7 +200,7 @@ fn every_kind_starts_from_an_empty_message() {
 }
 
 #[test]
-fn what_is_no_object_is_refused() {
+fn rejects_malformed_bodies() {
     let refuse = |body: &[u8], expect: DecodeError| assert_eq!(decode(body), Err(expect));
     refuse(b"{}", DecodeError::NotProtobuf);
     refuse(b"k8s\0\x12\x7f", DecodeError::Malformed);
@@ -212,7 +212,7 @@ fn what_is_no_object_is_refused() {
 
 proptest! {
     #[test]
-    fn no_body_makes_it_panic(raw in proptest::collection::vec(any::<u8>(), 0..120)) {
+    fn arbitrary_bodies_do_not_panic(raw in proptest::collection::vec(any::<u8>(), 0..120)) {
         let _ = decode(&raw);
         for (api_version, kind) in [("v1", "Pod"), ("apiextensions.k8s.io/v1", "CustomResourceDefinition")] {
             let _ = decode(&body(api_version, kind, &raw));
@@ -221,7 +221,7 @@ proptest! {
 }
 
 #[test]
-fn bytes_that_are_no_text_reach_a_secrets_data_and_are_replaced_elsewhere() {
+fn non_utf8_is_kept_in_secrets_and_replaced_elsewhere() {
     let entry = |number, key: &[u8], value: &[u8]| field(number, &[field(1, key), field(2, value)].concat());
     let secret = [entry(2, b"csrf", b"old"), entry(4, b"csrf", b"\xff\xfe"), entry(4, b"user", b"me")];
     let expect = json!({ "data": { "csrf": "//4=" }, "stringData": { "user": "me" } });

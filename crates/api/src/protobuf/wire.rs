@@ -1,22 +1,23 @@
-//! Protobuf's encoding: tagged fields of numbers and byte strings. Main types: [`Reader`], [`Writer`].
-//! Spec: <https://protobuf.dev/programming-guides/encoding/>. Leaves out groups, which are refused.
+//! The protobuf wire format. Groups are not supported and are rejected.
+//!
+//! See <https://protobuf.dev/programming-guides/encoding/>.
 
 use super::DecodeError;
 
-/// A varint has ten bytes at most.
+/// A varint holds at most 64 bits, in ten bytes.
 const VARINT_BITS: u32 = 64;
 
 /// The value of a field.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Value<'a> {
-    /// A varint or a fixed number.
+    /// A varint or fixed-width number.
     Number(u64),
     /// A string, bytes, a message or packed numbers.
     Bytes(&'a [u8]),
 }
 
 impl<'a> Value<'a> {
-    /// As bytes.
+    /// Returns the bytes of a length-delimited value.
     pub(super) fn bytes(&self) -> Result<&'a [u8], DecodeError> {
         match self {
             Self::Bytes(bytes) => Ok(bytes),
@@ -24,7 +25,8 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// As UTF-8. Go's strings are any bytes, and its clients send them so; in JSON each byte that is no text becomes U+FFFD.
+    /// Decodes the value as UTF-8. Go strings can hold arbitrary bytes; as in Go's JSON, each invalid byte becomes
+    /// U+FFFD.
     pub(super) fn text(&self) -> Result<String, DecodeError> {
         let mut text = String::new();
         for chunk in self.bytes()?.utf8_chunks() {
@@ -34,7 +36,7 @@ impl<'a> Value<'a> {
         Ok(text)
     }
 
-    /// As a number. Signed ones are sign-extended to 64 bits.
+    /// Returns the value as a number. Signed numbers are sign-extended to 64 bits.
     pub(super) fn number(&self) -> Result<u64, DecodeError> {
         match self {
             Self::Number(number) => Ok(*number),
@@ -43,13 +45,13 @@ impl<'a> Value<'a> {
     }
 }
 
-/// Walks the fields of a message: (number, value). Ends after the first error.
+/// An iterator over the field numbers and values of a message. It ends after the first error.
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
-    /// Over a message's bytes.
+    /// Creates a reader over a message's bytes.
     pub(super) fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
     }
@@ -91,7 +93,7 @@ impl<'a> Iterator for Reader<'a> {
     }
 }
 
-/// Varints one after the other.
+/// Decodes packed varints.
 pub(super) fn packed(mut bytes: &[u8]) -> Result<Vec<u64>, DecodeError> {
     let mut numbers = Vec::new();
     while !bytes.is_empty() {
@@ -113,60 +115,60 @@ fn varint(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// Wire types, as tags have them.
+/// Wire types.
 const VARINT: u32 = 0;
 const FIXED64: u32 = 1;
 const BYTES: u32 = 2;
 
-/// Writes the fields of a message one after the other.
+/// Writes the fields of a message in sequence.
 #[derive(Debug, Default)]
 pub(super) struct Writer {
     out: Vec<u8>,
 }
 
 impl Writer {
-    /// Goes on after `out`.
+    /// Creates a writer that appends to `out`.
     pub(super) fn after(out: Vec<u8>) -> Self {
         Self { out }
     }
 
-    /// What was written.
+    /// Returns the written bytes.
     pub(super) fn into_bytes(self) -> Vec<u8> {
         self.out
     }
 
-    /// A string, bytes or a whole message.
+    /// Writes a string, bytes or a complete message.
     pub(super) fn bytes(&mut self, number: u32, content: &[u8]) {
         self.head(number, content.len());
         self.out.extend_from_slice(content);
     }
 
-    /// What stands before `length` bytes that follow elsewhere.
+    /// Writes the tag and length of a field whose content the caller appends.
     pub(super) fn head(&mut self, number: u32, length: usize) {
         self.tag(number, BYTES);
         self.varint(length as u64);
     }
 
-    /// A varint. Signed numbers are sign-extended to 64 bits.
+    /// Writes a varint field. Signed numbers are sign-extended to 64 bits.
     pub(super) fn number(&mut self, number: u32, value: i64) {
         self.tag(number, VARINT);
         self.varint(value.cast_unsigned());
     }
 
-    /// A number with a fraction.
+    /// Writes a double field.
     pub(super) fn double(&mut self, number: u32, value: f64) {
         self.tag(number, FIXED64);
         self.out.extend_from_slice(&value.to_le_bytes());
     }
 
-    /// A message: its content is written after this, and [`Writer::close`] is told what this returned.
+    /// Starts a nested message. Write its content, then pass the returned offset to [`Writer::close`].
     pub(super) fn open(&mut self, number: u32) -> usize {
         self.tag(number, BYTES);
         self.out.push(0);
         self.out.len()
     }
 
-    /// Ends the message that began at `start`: puts its length before it, for which one byte was kept.
+    /// Ends the message that began at `start`, replacing the one-byte placeholder with its length.
     pub(super) fn close(&mut self, start: usize) {
         let length = self.out.len() - start;
         let mut written = Self::default();
@@ -178,7 +180,7 @@ impl Writer {
         self.varint(u64::from(number << 3 | kind));
     }
 
-    /// Seven bits a byte, the lowest first.
+    /// Writes seven bits per byte, least significant first.
     fn varint(&mut self, mut value: u64) {
         while value > 0x7f {
             self.out.push(value as u8 | 0x80);
@@ -188,7 +190,7 @@ impl Writer {
     }
 }
 
-/// Bytes that a length takes.
+/// Returns the size of a length encoded as a varint.
 pub(super) fn varint_len(length: usize) -> usize {
     (usize::BITS - (length | 1).leading_zeros()).div_ceil(7) as usize
 }

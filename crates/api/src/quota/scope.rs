@@ -1,5 +1,6 @@
-//! Scopes of a quota: which of a namespace's pods and claims it counts. Main function: [`in_scope`]. Spec:
-//! <https://kubernetes.io/docs/concepts/policy/resource-quotas/#quota-scopes>.
+//! Quota scopes, which select the pods and claims that a quota counts.
+//!
+//! See <https://kubernetes.io/docs/concepts/policy/resource-quotas/#quota-scopes>.
 
 use serde_json::Value;
 
@@ -14,10 +15,10 @@ use crate::{
     selector::{Operator, Requirement},
 };
 
-/// Which of a namespace's pods or claims a quota counts.
+/// The name of a quota scope.
 pub type Scope = &'static str;
 
-/// The scopes there are.
+/// All valid scopes.
 pub const SCOPES: &[Scope] = &[
     "Terminating",
     "NotTerminating",
@@ -28,16 +29,16 @@ pub const SCOPES: &[Scope] = &[
     CLAIM_SCOPE,
 ];
 
-/// The scope of claims, where all others are of pods.
+/// The only scope that applies to PersistentVolumeClaims. All others apply to pods.
 const CLAIM_SCOPE: Scope = "VolumeAttributesClass";
 
-/// Scopes of which a pod is always in one only.
+/// Pairs of mutually exclusive scopes.
 pub const CONFLICTING: &[[Scope; 2]] = &[["BestEffort", "NotBestEffort"], ["Terminating", "NotTerminating"]];
 
-/// Resources of pods that a scope can go with.
+/// The resources that pod scopes can limit.
 const COMPUTE: &[&str] = &["cpu", "memory", "limits.cpu", "limits.memory", "pods", "requests.cpu", "requests.memory"];
 
-/// Whether a scope can limit a resource; resources of other domains fit anywhere.
+/// Returns whether a scope can limit a resource. Domain-qualified resources are allowed with any scope.
 #[must_use]
 pub fn scope_fits(scope: &str, resource: &str) -> bool {
     resource.contains('/')
@@ -49,7 +50,7 @@ pub fn scope_fits(scope: &str, resource: &str) -> bool {
         }
 }
 
-/// Whether a quota's scopes take this object in; those with scopes count pods or claims only.
+/// Returns whether an object matches a quota's scopes. A scoped quota counts only pods or claims.
 #[must_use]
 pub fn in_scope(quota: &Value, kind: &Kind, object: &Value) -> bool {
     let plain = items(quota, "/spec/scopes").iter().filter_map(Value::as_str);
@@ -78,7 +79,7 @@ fn pod_in(pod: &Value, scope: &str, operator: &str, values: &[Value]) -> bool {
     }
 }
 
-/// Where a claim goes from one class of attributes to another, both count.
+/// While a claim changes its volume attributes class, it matches both the old and the new class.
 fn claim_in(claim: &Value, operator: &str, values: &[Value]) -> bool {
     const CLASSES: [&str; 3] = [
         "/spec/volumeAttributesClassName",

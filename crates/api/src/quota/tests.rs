@@ -1,4 +1,4 @@
-//! What counts for how much, and what no longer fits.
+//! Tests of quota usage and enforcement.
 
 use super::*;
 
@@ -19,7 +19,7 @@ fn check(quota: &Value, kind: &Kind, object: &Value, expect: Result<Value, &str>
 }
 
 #[test]
-fn pods_count_for_what_they_ask_for() {
+fn pods_count_their_requests() {
     let two = json!({ "cpu": "200m", "memory": "1Gi", "example.com/gpu": "1" });
     let used = usage(&POD, &pod(two, json!({ "cpu": "1" })), NOW);
     let expect = json!({
@@ -30,7 +30,7 @@ fn pods_count_for_what_they_ask_for() {
 }
 
 #[test]
-fn what_a_pod_asks_for_as_a_whole_stands_for_its_containers_and_overhead_adds_up() {
+fn pod_level_resources_override_containers_and_overhead_adds() {
     let mut whole = pod(json!({ "cpu": "200m", "ephemeral-storage": "1Gi" }), json!({}));
     whole["spec"]["resources"] = json!({ "requests": { "cpu": "2" }, "limits": { "memory": "1Gi" } });
     whole["spec"]["overhead"] = json!({ "cpu": "100m", "memory": "1Gi" });
@@ -43,7 +43,7 @@ fn what_a_pod_asks_for_as_a_whole_stands_for_its_containers_and_overhead_adds_up
 }
 
 #[test]
-fn kinds_are_counted_under_upstreams_names() {
+fn kinds_use_upstream_resource_names() {
     use crate::kinds::{event::CORE_EVENT, ingress::INGRESS};
     let names = |kind: &Kind| {
         let all = ["configmaps", "replicationcontrollers", "resourcequotas", "secrets", "events", "ingresses"];
@@ -69,7 +69,7 @@ fn kinds_are_counted_under_upstreams_names() {
 }
 
 #[test]
-fn pods_that_ended_count_as_objects_only() {
+fn terminated_pods_count_only_as_objects() {
     let mut ended = pod(json!({}), json!({}));
     ended["status"] = json!({ "phase": "Succeeded" });
     assert_eq!(to_json(&usage(&POD, &ended, NOW)), json!({ "count/pods": "1" }));
@@ -81,7 +81,7 @@ fn pods_that_ended_count_as_objects_only() {
 }
 
 #[test]
-fn services_count_for_their_ports() {
+fn services_count_their_ports() {
     let service = |spec: Value| to_json(&usage(&SERVICE, &json!({ "spec": spec }), NOW));
     let plain = service(json!({ "type": "ClusterIP", "ports": [{}] }));
     assert_eq!(plain, json!({ "count/services": "1", "services": "1" }));
@@ -93,7 +93,7 @@ fn services_count_for_their_ports() {
 }
 
 #[test]
-fn an_object_is_counted_while_it_fits() {
+fn charges_objects_that_fit() {
     let full = "exceeded quota: q, requested: pods=1, used: pods=2, limited: pods=2";
     let plain = pod(json!({}), json!({}));
     check(&quota(json!({ "pods": "2" }), json!({ "pods": "1" })), &POD, &plain, Ok(json!({ "pods": "2" })));
@@ -105,7 +105,7 @@ fn an_object_is_counted_while_it_fits() {
 }
 
 #[test]
-fn what_is_limited_must_be_named() {
+fn limited_resources_must_be_specified() {
     let limited = quota(json!({ "limits.cpu": "1", "cpu": "1" }), json!({ "limits.cpu": "0", "cpu": "0" }));
     let why = "failed quota: q: must specify cpu for: c; limits.cpu for: c";
     check(&limited, &POD, &pod(json!({}), json!({})), Err(why));
@@ -114,7 +114,7 @@ fn what_is_limited_must_be_named() {
 }
 
 #[test]
-fn a_quota_that_is_not_counted_yet_admits_nothing_it_limits() {
+fn quota_without_status_rejects_tracked_objects() {
     let fresh = json!({ "metadata": { "name": "q" }, "spec": { "hard": { "pods": "1", "configmaps": "1" } } });
     let why = "status unknown for quota: q, resources: pods";
     check(&fresh, &POD, &pod(json!({}), json!({})), Err(why));
@@ -122,7 +122,7 @@ fn a_quota_that_is_not_counted_yet_admits_nothing_it_limits() {
 }
 
 #[test]
-fn scopes_choose_pods() {
+fn scopes_select_pods() {
     let scoped = |scope: &str| {
         let mut scoped = quota(json!({ "pods": "0" }), json!({ "pods": "0" }));
         scoped["spec"]["scopes"] = json!([scope]);
@@ -138,7 +138,7 @@ fn scopes_choose_pods() {
 }
 
 #[test]
-fn a_change_counts_by_how_much_it_grows() {
+fn update_charges_only_the_increase() {
     let limited = quota(json!({ "requests.cpu": "1" }), json!({ "requests.cpu": "600m" }));
     let of = |cpu: &str| pod(json!({ "cpu": cpu }), json!({}));
     let grown = charge(&limited, &POD, Some(&of("600m")), &of("900m"), NOW).unwrap().unwrap();
@@ -148,7 +148,7 @@ fn a_change_counts_by_how_much_it_grows() {
 }
 
 #[test]
-fn claims_count_for_what_they_ask_for_and_once_more_for_their_class() {
+fn claims_count_in_total_and_per_class() {
     let claim = |class: &str, storage: &str| json!({ "spec": { "storageClassName": class, "resources": { "requests": { "storage": storage } } } });
     let used = |claim: Value| to_json(&usage(&PERSISTENT_VOLUME_CLAIM, &claim, NOW));
     let plain =
@@ -173,7 +173,7 @@ fn claims_count_for_what_they_ask_for_and_once_more_for_their_class() {
 }
 
 #[test]
-fn classes_of_attributes_choose_claims() {
+fn attributes_class_scope_selects_claims() {
     let mut scoped = quota(json!({ "persistentvolumeclaims": "0" }), json!({ "persistentvolumeclaims": "0" }));
     scoped["spec"]["scopeSelector"] =
         json!({ "matchExpressions": [{ "scopeName": "VolumeAttributesClass", "operator": "In", "values": ["fast"] }] });
@@ -189,7 +189,7 @@ fn classes_of_attributes_choose_claims() {
 }
 
 #[test]
-fn claims_of_devices_count_for_their_class_by_both_its_names() {
+fn device_claims_count_under_both_class_names() {
     let exactly = json!({ "exactly": { "deviceClassName": "gpu", "count": 2 } });
     let either = json!({ "firstAvailable": [
         { "deviceClassName": "gpu", "count": 3 }, { "deviceClassName": "gpu", "count": 1 },

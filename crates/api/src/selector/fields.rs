@@ -4,18 +4,18 @@ use std::fmt;
 
 use super::SelectorError;
 
-/// Longest selector read, in bytes; a URL that long is refused before.
+/// Maximum length of a selector, in bytes. Such a long URL is already rejected earlier.
 const TEXT_MAX: usize = 64 * 1024;
 
-/// Fields that every kind can be selected by.
+/// Fields that every kind supports.
 const COMMON: [&str; 2] = ["metadata.name", "metadata.namespace"];
 
-/// One condition on one field.
+/// A requirement on one field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldRequirement {
-    /// Path of the field, dotted.
+    /// The dotted path of the field.
     pub field: String,
-    /// Whether it must be, or must not be, the value.
+    /// `true` for `=`, `false` for `!=`.
     pub equal: bool,
     /// The value, unescaped.
     pub value: String,
@@ -26,10 +26,10 @@ pub struct FieldRequirement {
 pub struct Fields(pub Vec<FieldRequirement>);
 
 impl Fields {
-    /// Reads the string form, as in `?fieldSelector=`. The empty string selects everything.
+    /// Parses the string form, as in `?fieldSelector=`. The empty string selects everything.
     ///
     /// # Errors
-    /// In upstream's words, for a 400.
+    /// Fails with upstream's message if the selector is invalid.
     pub fn parse(text: &str) -> Result<Self, SelectorError> {
         if text.len() > TEXT_MAX {
             return Err(SelectorError(format!("selector is longer than {TEXT_MAX} bytes")));
@@ -44,7 +44,7 @@ impl Fields {
         terms.into_iter().filter(|term| !term.is_empty()).map(parse).collect::<Result<_, _>>().map(Self)
     }
 
-    /// Whether an object with these fields, sorted by name, is selected; an absent field is empty. Allocates nothing.
+    /// Returns whether fields, which must be sorted by name, match. An absent field is empty. Does not allocate.
     pub fn matches<K: AsRef<str>, V: AsRef<str>>(&self, fields: &[(K, V)]) -> bool {
         self.0.iter().all(|requirement| {
             let found = fields.binary_search_by(|(field, _)| field.as_ref().cmp(&requirement.field));
@@ -53,10 +53,10 @@ impl Fields {
         })
     }
 
-    /// Refuses fields that a kind cannot be selected by, beside the two that all kinds have.
+    /// Checks that each field is `metadata.name`, `metadata.namespace` or accepted by `selectable`.
     ///
     /// # Errors
-    /// Names the first such field.
+    /// Names the first unsupported field.
     pub fn check(&self, selectable: impl Fn(&str) -> bool) -> Result<(), SelectorError> {
         let known = |field: &str| COMMON.contains(&field) || selectable(field);
         match self.0.iter().find(|requirement| !known(&requirement.field)) {
@@ -65,13 +65,13 @@ impl Fields {
         }
     }
 
-    /// Whether every object is selected.
+    /// Returns whether the selector matches every object.
     #[must_use]
     pub fn is_everything(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The one value that a field must have, if the selector says so.
+    /// Returns the value that the selector requires for a field, if any.
     #[must_use]
     pub fn exact(&self, field: &str) -> Option<&str> {
         let found = self.0.iter().find(|requirement| requirement.equal && requirement.field == field);
@@ -90,7 +90,7 @@ impl fmt::Display for Fields {
     }
 }
 
-/// A value as it is to be written in a field selector.
+/// Escapes a value for use in a field selector.
 #[must_use]
 pub fn escape(value: &str) -> String {
     let mut out = String::with_capacity(value.len());
@@ -123,7 +123,7 @@ fn unescape(value: &str) -> Result<String, SelectorError> {
     Ok(out)
 }
 
-/// Terms between commas that no backslash escapes.
+/// Splits a selector at unescaped commas.
 fn split(text: &str) -> Vec<&str> {
     let (mut terms, mut start, mut escaped) = (Vec::new(), 0, false);
     for (at, byte) in text.bytes().enumerate() {
@@ -141,7 +141,7 @@ fn split(text: &str) -> Vec<&str> {
     terms
 }
 
-/// Field, whether it is to be equal, and the value still escaped.
+/// Splits a term into the field, whether it tests for equality, and the still escaped value.
 fn cut(term: &str) -> Option<(&str, bool, &str)> {
     term.char_indices().find_map(|(at, _)| {
         let (field, rest) = term.split_at(at);

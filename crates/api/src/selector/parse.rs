@@ -1,4 +1,5 @@
-//! The string form of label selectors: `x in (a,b),!y,z=1`. Bounded by the text: each step takes a token.
+//! Parses the string form of label selectors: `x in (a,b),!y,z=1`. Each step consumes a token, so the input length
+//! bounds the work.
 
 use super::{Operator, Requirement, SelectorError};
 use crate::{
@@ -6,7 +7,7 @@ use crate::{
     names,
 };
 
-/// Longest selector read, in bytes; a URL that long is refused before.
+/// Maximum length of a selector, in bytes. Such a long URL is already rejected earlier.
 const TEXT_MAX: usize = 64 * 1024;
 
 const OPERATORS: &str = "in, notin, =, ==, !=, gt, lt";
@@ -24,7 +25,7 @@ struct Parser<'a> {
     rest: &'a str,
 }
 
-/// Requirements in the order written.
+/// Parses a selector into requirements, in source order.
 pub(super) fn labels(text: &str) -> Result<Vec<Requirement>, SelectorError> {
     if text.len() > TEXT_MAX {
         return Err(SelectorError(format!("selector is longer than {TEXT_MAX} bytes")));
@@ -140,7 +141,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// `(a,b)`; an empty place between commas is the empty value.
+    /// Parses `(a,b)`. A missing item between commas is the empty value.
     fn values(&mut self) -> Result<Vec<String>, SelectorError> {
         match self.next() {
             Token::Symbol("(") => {}
@@ -172,7 +173,7 @@ fn check_key(key: &str) -> Result<(), SelectorError> {
     if messages.is_empty() {
         return Ok(());
     }
-    // Upstream has no path here and prints it as Go prints nothing.
+    // Upstream has a nil path here, which Go prints as `<nil>`.
     let mut errors = Errors::new();
     errors.invalid(&Path::new("<nil>"), key, messages.join("; "));
     Err(SelectorError(errors.to_string()))

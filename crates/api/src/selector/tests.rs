@@ -11,7 +11,7 @@ fn check(text: &str, expect: Result<&str, &str>) {
 }
 
 #[test]
-fn reads_the_grammar() {
+fn parses_the_grammar() {
     let cases = [
         ("", ""),
         ("a", "a"),
@@ -39,7 +39,7 @@ fn reads_the_grammar() {
 }
 
 #[test]
-fn refuses_in_upstreams_words() {
+fn rejects_with_upstream_messages() {
     check("a=b,", Err("found '', expected: identifier after ','"));
     check(",a", Err("found ',', expected: !, identifier, or 'end of string'"));
     check("a b", Err("unable to parse requirement: found 'b', expected: in, notin, =, ==, !=, gt, lt"));
@@ -125,7 +125,7 @@ fn reads_field_selectors() {
 }
 
 #[test]
-fn field_selectors_match_and_know_their_fields() {
+fn field_selectors_match_and_check_fields() {
     let fields = [("metadata.name", "a"), ("spec.nodeName", "n")];
     let selects = |text: &str| Fields::parse(text).unwrap().matches(&fields);
     assert!(selects("spec.nodeName=n,metadata.name!=b,status.phase=") && !selects("spec.nodeName=m"));
@@ -136,18 +136,18 @@ fn field_selectors_match_and_know_their_fields() {
 
 proptest! {
     #[test]
-    fn what_is_printed_reads_back(text in "([a-c]( in \\((a|,|b){0,3}\\)|=[a-b]?|!=b|)|![a-c])(,[d-f](=x)?){0,2}") {
+    fn display_round_trips(text in "([a-c]( in \\((a|,|b){0,3}\\)|=[a-b]?|!=b|)|![a-c])(,[d-f](=x)?){0,2}") {
         let selector = Labels::parse(&text).unwrap();
         prop_assert_eq!(Labels::parse(&selector.to_string()).unwrap().to_string(), selector.to_string());
     }
 
     #[test]
-    fn nothing_written_makes_it_panic(text in "[a-c!=<>(),. \\\\é]{0,20}") {
+    fn arbitrary_text_does_not_panic(text in "[a-c!=<>(),. \\\\é]{0,20}") {
         _ = (Labels::parse(&text), Fields::parse(&text));
     }
 
     #[test]
-    fn escaped_values_come_back(value in ".{0,12}") {
+    fn escaped_values_round_trip(value in ".{0,12}") {
         let selector = Fields::parse(&format!("a={}", escape(&value))).unwrap();
         prop_assert_eq!(selector.exact("a"), Some(value.as_str()));
     }

@@ -1,4 +1,4 @@
-//! Cases after the contributors' description of the format.
+//! Cases from the contributor documentation of strategic merge patch.
 
 use proptest::prelude::*;
 use serde_json::json;
@@ -108,7 +108,7 @@ fn obeys_directives_on_maps() {
 }
 
 #[test]
-fn puts_list_items_in_the_order_given() {
+fn applies_set_element_order() {
     let names = |names: &[&str]| containers(names.iter().map(|name| json!({ "name": name })).collect());
     let order = |order: &[&str], items: &[&str]| {
         let list: Vec<Value> = order.iter().map(|name| json!({ "name": name })).collect();

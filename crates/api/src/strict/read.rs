@@ -1,4 +1,4 @@
-//! One pass over the bytes: the value, and the fields that occur twice. The last one of two counts, as in Go.
+//! Parses JSON and detects duplicate fields in one pass. As in Go, the last duplicate wins.
 
 use std::{cell::RefCell, collections::BTreeSet, fmt};
 
@@ -11,13 +11,13 @@ use crate::{
     gotext::quote,
 };
 
-/// Bytes of field paths that one pass builds for complaints. Many fields can share one long path.
+/// Maximum bytes of field paths that one pass builds for warnings. Many fields can share one long path.
 const PATH_BYTES_MAX: usize = 8 << 20;
 
-/// Reads JSON; the second part is `duplicate field "x"` for each field that occurs again.
+/// Parses JSON. Also returns a `duplicate field "x"` warning for each repeated field.
 ///
 /// # Errors
-/// No JSON, bytes after it, or nested too deep.
+/// Fails on invalid JSON, trailing data or excessive nesting.
 pub fn parse(bytes: &[u8]) -> Result<(Value, Vec<String>), DecodeError> {
     read(bytes, Notes::default()).map(|(value, notes)| (value, notes.complaints))
 }
@@ -30,8 +30,8 @@ fn read(bytes: &[u8], notes: Notes) -> Result<(Value, Notes), DecodeError> {
     Ok((value, notes.into_inner()))
 }
 
-/// What [`parse`] and [`super::conform`] complained of, in the order of the bytes. Only several complaints cost another pass.
-/// What lies within an unknown field is nobody's concern.
+/// Merges the warnings of [`parse`] and [`super::conform`] into input order. This takes a second pass only if there are
+/// several. Nothing inside an unknown field is reported.
 #[must_use]
 pub fn in_order(bytes: &[u8], duplicate: Vec<String>, unknown: Vec<String>) -> Vec<String> {
     let all = duplicate.len() + unknown.len();
@@ -54,7 +54,7 @@ fn syntax(error: &serde_json::Error) -> DecodeError {
 
 const TOO_DEEP: &str = "exceeded max depth";
 
-/// `unknown field "spec.containers[0].foo"`.
+/// Formats a warning such as `unknown field "spec.containers[0].foo"`.
 pub(crate) fn unknown(path: &[String]) -> String {
     format!("unknown field {}", quote(&spell(path)))
 }
@@ -74,16 +74,16 @@ fn spell(path: &[String]) -> String {
 struct Notes {
     path: Vec<String>,
     complaints: Vec<String>,
-    /// Complaints to find the places of.
+    /// The unknown-field warnings whose positions are to be found.
     unknown: BTreeSet<String>,
-    /// Steps to the unknown field around.
+    /// The depth of the enclosing unknown field, if any.
     within: Option<usize>,
     /// Counts towards [`PATH_BYTES_MAX`].
     path_bytes: usize,
 }
 
 impl Notes {
-    /// Called where the path ends in a field; `again`: which is there already.
+    /// Records the field at the current path. `again` means that it is a duplicate.
     fn field(&mut self, again: bool) {
         if self.within.is_some() || (!again && self.unknown.is_empty()) || self.path_bytes > PATH_BYTES_MAX {
             return;

@@ -1,4 +1,4 @@
-//! Bodies as clients send them, and what a Go server makes of them.
+//! Tests that decoding matches a Go API server.
 
 use proptest::prelude::*;
 use serde_json::json;
@@ -17,7 +17,7 @@ fn check(body: &str, mode: Mode, expect: Result<(Value, &[&str]), &str>) {
 }
 
 #[test]
-fn names_unknown_and_duplicate_fields() {
+fn reports_unknown_and_duplicate_fields() {
     let body = r#"{"spec":{"foo":1,"nodeName":"a","nodeName":"b","containers":[{"name":"c","bar":{"a":1,"a":2}}]}}"#;
     let kept = json!({"spec": {"nodeName": "b", "containers": [{"name": "c"}]}});
     let complaints = [
@@ -36,7 +36,7 @@ fn names_unknown_and_duplicate_fields() {
 }
 
 #[test]
-fn refuses_wrong_types_in_gos_words() {
+fn rejects_wrong_types_with_go_messages() {
     let cases = [
         (
             r#"{"metadata":{"labels":{"a":1}}}"#,
@@ -69,7 +69,7 @@ fn refuses_wrong_types_in_gos_words() {
 }
 
 #[test]
-fn leaves_out_what_a_go_round_trip_leaves_out() {
+fn omits_what_a_go_round_trip_omits() {
     let body = r#"{"metadata":{"creationTimestamp":null,"labels":{},"finalizers":[],"annotations":{"a":null}},
         "spec":{"containers":[],"volumes":[{"name":"v","emptyDir":{}}],"nodeName":"","tolerations":null,
         "overhead":{"cpu":"0.5"},"activeDeadlineSeconds":0},"status":{"startTime":"2026-01-01T01:00:00.5+01:00"}}"#;
@@ -79,7 +79,7 @@ fn leaves_out_what_a_go_round_trip_leaves_out() {
 }
 
 #[test]
-fn refuses_deep_nesting_and_bytes_that_are_no_json() {
+fn rejects_deep_nesting_and_invalid_json() {
     let deep = format!("{}{}", "[".repeat(20_000), "]".repeat(20_000));
     check(&deep, Mode::Ignore, Err("exceeded max depth"));
     let deep = format!("{}1{}", r#"{"a":"#.repeat(110), "}".repeat(110));
@@ -99,7 +99,7 @@ fn checks_base64() {
 
 proptest! {
     #[test]
-    fn no_bytes_make_it_panic(body in r#"[\[\]{}:,"a0 ]{0,40}"#) {
+    fn arbitrary_bytes_do_not_panic(body in r#"[\[\]{}:,"a0 ]{0,40}"#) {
         _ = decode(body.as_bytes(), Some(pod()), Mode::Strict);
     }
 }

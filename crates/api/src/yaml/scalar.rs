@@ -1,35 +1,34 @@
-//! What an unquoted word means in YAML 1.1. Main function: [`Scalar::value`].
-//! Leaves out numbers in base 60, as upstream does; times are strings.
+//! Resolves YAML 1.1 scalars to JSON values. As upstream, base 60 numbers are not supported and timestamps are strings.
 
 use std::borrow::Cow;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Number, Value};
 
-/// Text of a scalar, borrowed where nothing in it was escaped or folded.
+/// The text of a scalar, borrowed unless it was escaped or folded.
 pub(super) type Text<'t> = Cow<'t, str>;
 
 /// One scalar.
 pub(super) struct Scalar<'t> {
     pub(super) text: Text<'t>,
-    /// Neither quoted nor a block.
+    /// Whether the scalar is neither quoted nor a block.
     pub(super) plain: bool,
-    /// `int`, `str`, `binary` and their kin; others as written.
+    /// The tag: a short name such as `int`, `str` or `binary` for standard tags, otherwise as written.
     pub(super) tag: Option<String>,
 }
 
 impl Scalar<'_> {
-    /// One of the letters that are booleans.
+    /// Returns whether this is one of the single-letter booleans.
     pub(super) fn is_letter(&self) -> bool {
         self.plain && self.tag.is_none() && matches!(&*self.text, "y" | "Y" | "n" | "N")
     }
 
-    /// The key `<<`, which merges.
+    /// Returns whether this is the merge key `<<`.
     pub(super) fn is_merge(&self) -> bool {
         self.text == "<<" && (self.plain && self.tag.is_none() || self.tag.as_deref() == Some("merge"))
     }
 
-    /// As JSON.
+    /// Converts the scalar to JSON.
     pub(super) fn value(&self) -> Result<Value, String> {
         let text = &*self.text;
         let mismatch = |found: &str, tag: &str| format!("cannot decode !!{found} `{text}` as a !!{tag}");
@@ -50,7 +49,7 @@ impl Scalar<'_> {
     }
 }
 
-/// What a word is.
+/// The resolved value of a plain scalar.
 #[derive(Clone, Debug, PartialEq)]
 enum Word<'t> {
     Null,
@@ -89,7 +88,7 @@ fn resolve(text: &str) -> Word<'_> {
     }
 }
 
-/// An integer as Go writes it: `0x`, `0o` and `0b` say its base, and a mere `0` that of Unix modes.
+/// Parses an integer with Go's syntax: the prefixes `0x`, `0o` and `0b`, or a leading `0` for octal.
 fn integer(text: &str) -> Option<Number> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let (digits, base) = match unsigned.as_bytes() {
@@ -99,7 +98,7 @@ fn integer(text: &str) -> Option<Number> {
         [b'0', _, ..] => (&unsigned[1..], 8),
         _ => (unsigned, 10),
     };
-    // Else a second sign would be read.
+    // Reject a second sign.
     if !digits.starts_with(|c: char| c.is_ascii_alphanumeric()) {
         return None;
     }
@@ -115,9 +114,9 @@ fn float(text: &str) -> Option<f64> {
     text.parse().ok().filter(|number: &f64| sound && number.is_finite())
 }
 
-/// Whole numbers are written without a point, as Go writes them, and so are integers again.
+/// Converts to JSON. Whole floats become integers, because Go writes them without a decimal point.
 fn json(word: Word<'_>) -> Result<Value, String> {
-    /// From here on a float does not hold each integer.
+    /// Above this value, a float cannot represent every integer.
     const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
     Ok(match word {
         Word::Null => Value::Null,

@@ -1,4 +1,4 @@
-//! What upstream's parser makes of the same text.
+//! Tests that results match upstream's YAML parser.
 
 use proptest::prelude::*;
 use serde_json::json;
@@ -11,7 +11,7 @@ fn check(text: &str, expect: Result<Value, &str>) {
 }
 
 #[test]
-fn unquoted_words_mean_what_they_mean_in_yaml_1_1() {
+fn plain_scalars_follow_yaml_1_1() {
     let word = |text: &str, expect: Value| check(&format!("[{text}]"), Ok(json!([expect])));
     for yes in ["y", "Yes", "on", "TRUE"] {
         word(yes, json!(true));
@@ -50,7 +50,7 @@ fn unquoted_words_mean_what_they_mean_in_yaml_1_1() {
 }
 
 #[test]
-fn documents_are_read_as_upstream_reads_them() {
+fn parses_documents_as_upstream_does() {
     check("", Ok(Value::Null));
     check("a: 1\n---\nb: [\n", Ok(json!({ "a": 1 })));
     check("{a: 1, 'b': [x, y z, ], }", Ok(json!({ "a": 1, "b": ["x", "y z"] })));
@@ -62,7 +62,7 @@ fn documents_are_read_as_upstream_reads_them() {
 }
 
 #[test]
-fn aliases_are_copies_and_merge_keys_fill_in() {
+fn expands_aliases_and_merge_keys() {
     check("a: &x {b: 1}\nc: *x", Ok(json!({ "a": { "b": 1 }, "c": { "b": 1 } })));
     check("a: &x {b: 1, c: 1}\nd: {<<: *x, c: 2}", Ok(json!({ "a": { "b": 1, "c": 1 }, "d": { "b": 1, "c": 2 } })));
     check("a: {c: 2, <<: {c: 1}}", Ok(json!({ "a": { "c": 1 } })));
@@ -74,7 +74,7 @@ fn aliases_are_copies_and_merge_keys_fill_in() {
 }
 
 #[test]
-fn a_bomb_is_refused() {
+fn rejects_alias_bombs() {
     let lines = |count: usize, item: &dyn Fn(usize) -> String| (0..count).map(item).collect::<Vec<_>>().join("\n");
     let laughs = lines(20, &|n| {
         format!("a{n}: &a{n} [{}]", vec![format!("*a{}", n.max(1) - 1); if n == 0 { 0 } else { 9 }].join(","))
@@ -89,14 +89,14 @@ fn a_bomb_is_refused() {
 }
 
 #[test]
-fn keys_that_occur_again_are_told_with_their_lines() {
+fn reports_duplicate_keys_with_line_numbers() {
     let (value, told) = parse(b"a: 1\nb:\n  c: 1\n  c:\n    d: 2\na: 3\n", None).unwrap();
     assert_eq!(value, json!({ "a": 3, "b": { "c": { "d": 2 } } }));
     assert_eq!(told, [r#"line 5: key "c" already set in map"#, r#"line 6: key "a" already set in map"#]);
 }
 
 #[test]
-fn a_letter_is_itself_where_a_string_is_wanted() {
+fn y_and_n_stay_strings_in_string_fields() {
     let pod = facts::of_kind("", "v1", "Pod");
     let text = "metadata: {name: y, labels: &l {a: n}, annotations: *l}\nspec: {hostNetwork: y}";
     let expect = json!({ "metadata": { "name": "y", "labels": { "a": "n" }, "annotations": { "a": "n" } },

@@ -1,4 +1,4 @@
-//! A document as it is written: nodes, and aliases that are not followed yet. Main type: [`Tree`].
+//! The syntax tree of a YAML document, with aliases not yet expanded.
 
 use std::collections::HashMap;
 
@@ -6,16 +6,16 @@ use granit_parser::{Event, Parser, ScalarStyle, Tag, options};
 
 use super::{DEPTH_MAX, scalar::Scalar};
 
-/// Where the tags of YAML itself are.
+/// The prefix of standard YAML tags.
 const YAML_TAGS: &str = "tag:yaml.org,2002:";
 
-/// One node; others are named by their places in the tree.
+/// A node. It refers to other nodes by their index in the tree.
 pub(super) enum Node<'t> {
     Scalar(Scalar<'t>),
     Sequence(Vec<usize>),
     /// Keys and values.
     Mapping(Vec<(usize, usize)>),
-    /// The node that is meant, and its name.
+    /// The index of the anchored node, and the anchor's name.
     Alias(usize, &'t str),
 }
 
@@ -64,18 +64,18 @@ impl<'t> Tree<'t> {
         &self.nodes[at].0
     }
 
-    /// The line where a node begins, from 1.
+    /// Returns the 1-based line on which a node starts.
     pub(super) fn line(&self, at: usize) -> usize {
         self.nodes[at].1
     }
 
-    /// Is it the key `<<`?
+    /// Returns whether a node is the merge key `<<`.
     pub(super) fn is_merge(&self, at: usize) -> bool {
         matches!(self.node(at), Node::Scalar(scalar) if scalar.is_merge())
     }
 }
 
-/// The name of a tag without the prefix of YAML's own; `!` says that a scalar is a string.
+/// Returns a tag's name without the standard prefix. The non-specific tag `!` means a string.
 fn name(tag: &Tag) -> Option<String> {
     match tag.suffix_in_namespace(YAML_TAGS) {
         Some(known) => Some(known.into_owned()),
@@ -84,12 +84,12 @@ fn name(tag: &Tag) -> Option<String> {
     }
 }
 
-/// A tree under way.
+/// A tree under construction.
 struct Growing<'t> {
     tree: Tree<'t>,
-    /// Collections around, and the key that waits for its value.
+    /// The enclosing collections, each with the key that awaits its value.
     open: Vec<(usize, Option<usize>)>,
-    /// Nodes by the parser's numbers of their anchors.
+    /// Node indexes by the parser's anchor IDs.
     anchors: HashMap<usize, usize>,
 }
 

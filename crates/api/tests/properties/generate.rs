@@ -1,18 +1,18 @@
-//! Draws objects from the type facts. Main items: [`object`], [`Random`].
+//! Generates random objects from the built-in schemas.
 
 use api::facts::{Field, ListKind, Shape, Type};
 use serde_json::{Map, Value, json};
 
-/// How deep objects are drawn: a pod's containers' probes are five below it.
+/// Maximum depth of generated objects. A container's probes are five levels below the pod.
 const DEPTH: usize = 6;
 
-/// Of the optional fields one in so many is said.
+/// An optional field is set with a probability of one in this number.
 const SAID_ONE_IN: usize = 3;
 
-/// Most items of a list, and entries of a map.
+/// Maximum number of list items and map entries.
 const ITEMS_MAX: usize = 3;
 
-/// Numbers from a start: SplitMix64, <https://prng.di.unimi.it/splitmix64.c>.
+/// A seeded SplitMix64 generator. See <https://prng.di.unimi.it/splitmix64.c>.
 pub(crate) struct Random(u64);
 
 impl Random {
@@ -20,7 +20,7 @@ impl Random {
         Self(start)
     }
 
-    /// A number below `end`.
+    /// Returns a number below `end`.
     pub(crate) const fn below(&mut self, end: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -33,7 +33,7 @@ impl Random {
     }
 }
 
-/// An object of this type; `said` tells which fields may be.
+/// Generates an object of this type. `include` selects the fields that may be set.
 pub(crate) fn object(ty: &'static Type, random: &mut Random, said: fn(&Field) -> bool) -> Value {
     Draw { random, said }.object(ty, DEPTH)
 }
@@ -63,7 +63,7 @@ impl Draw<'_> {
         let items: Option<Vec<Value>> = (0..count).map(|_| self.shape(*element, depth)).collect();
         let mut items = items?;
         match &field.list {
-            // Each once, in any order.
+            // Unique items, in varying order.
             ListKind::Set => {
                 let first = self.random.below(ITEMS_MAX);
                 items
@@ -113,13 +113,13 @@ impl Draw<'_> {
     }
 }
 
-/// Gives an item of a list what tells it apart from the others.
+/// Sets a key field of a list item to a unique value.
 fn set_key(item: &mut Value, element: Shape, key: &str, number: usize) {
     let field = element.object().and_then(|ty| ty.field(key));
     item[key] = told_apart(field.map(|field| field.shape), number);
 }
 
-/// A scalar of its own for each number.
+/// Returns a distinct scalar for each number.
 fn told_apart(shape: Option<Shape>, number: usize) -> Value {
     match shape {
         Some(Shape::Int32 | Shape::Int64) => json!(number),

@@ -1,5 +1,7 @@
-//! What holds for every kind served, whatever an object says: applying twice is applying once, and protobuf carries what JSON says.
-//! Objects are drawn from the type facts; a start gives the same objects in every run. Leaves out: what facts do not type, such as CRD schemas.
+//! Property tests for every served kind: apply is idempotent, and protobuf round-trips JSON.
+//!
+//! Objects are generated from the built-in schemas with fixed seeds. Untyped content such as CRD schemas is not
+//! covered.
 
 mod generate;
 
@@ -13,10 +15,10 @@ use api::{
 use generate::Random;
 use serde_json::{Value, json};
 
-/// Objects drawn of each kind.
+/// The number of objects generated per kind.
 const STARTS: u64 = 12;
 
-/// Applications to one object.
+/// The number of applies to one object.
 const STEPS: usize = 6;
 
 const MANAGERS: [&str; 3] = ["a", "b", "c"];
@@ -25,7 +27,7 @@ fn ty(kind: &Kind) -> &'static Type {
     facts::ty(kind.type_name).expect("every kind has a type")
 }
 
-/// An object of this kind; `named` tells which fields may be said.
+/// Generates an object of this kind. `include` selects the fields that may be set.
 fn draw(kind: &Kind, random: &mut Random, said: fn(&facts::Field) -> bool) -> Value {
     let mut object = generate::object(ty(kind), random, said);
     object["apiVersion"] = kind.api_version().into();
@@ -34,7 +36,7 @@ fn draw(kind: &Kind, random: &mut Random, said: fn(&facts::Field) -> bool) -> Va
 }
 
 #[test]
-fn protobuf_carries_what_json_says() {
+fn protobuf_round_trips_json() {
     for ty in facts::types() {
         let Some((group, version, kind)) = ty.kind else { continue };
         let api_version = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
@@ -48,9 +50,9 @@ fn protobuf_carries_what_json_says() {
     }
 }
 
-/// What is served in protobuf is what the facts have.
+/// Every served kind needs a built-in schema to be encoded in protobuf.
 #[test]
-fn every_kind_served_can_be_written_in_protobuf() {
+fn every_served_kind_encodes_as_protobuf() {
     let check = |group: &str, version: &str, kind: &str| {
         let api_version = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
         assert!(
@@ -71,7 +73,8 @@ fn every_kind_served_can_be_written_in_protobuf() {
     }
 }
 
-/// An object whose fields a manager gives up goes, although he states it as empty, and comes with the second time: as upstream has it.
+/// Removes empty objects. As upstream, if a manager gives up all fields of an object but still specifies it as `{}`,
+/// the first apply removes it and the second restores it.
 fn drop_empty(value: &mut Value) {
     match value {
         Value::Object(fields) => {
@@ -84,7 +87,7 @@ fn drop_empty(value: &mut Value) {
 }
 
 #[test]
-fn applying_twice_is_applying_once() {
+fn apply_is_idempotent() {
     for kind in KINDS.iter().filter(|kind| kind.storage.is_some()) {
         for start in 0..STARTS {
             let random = &mut Random::new(start);
@@ -92,7 +95,7 @@ fn applying_twice_is_applying_once() {
             for step in 0..STEPS {
                 let mut config = draw(kind, random, |field| field.name != "managedFields");
                 drop_empty(&mut config);
-                // Who states what is random, what it is called is not.
+                // The manager and the content are random; the name is fixed.
                 config["metadata"]["name"] = "x".into();
                 let manager = MANAGERS[random.below(MANAGERS.len())];
                 let by = |time| Writer { manager, api_version: "v1", subresource: "", time, ignored: &["status"] };

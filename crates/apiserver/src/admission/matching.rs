@@ -1,5 +1,7 @@
-//! Which requests webhooks and admission policies are about: rules on resources, and selectors of namespaces and objects. Main type:
-//! [`Matching`]. Spec:
+//! Matches requests against the resource rules and the namespace and object selectors of webhooks and admission
+//! policies.
+//!
+//! See
 //! <https://kubernetes.io/docs/reference/access-authn-authz/extensible-admission-controllers/#matching-requests-rules>.
 
 use std::sync::Arc;
@@ -24,42 +26,39 @@ use crate::{
     status::ApiError,
 };
 
-/// What is done, as rules name it.
+/// An admission operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
-    /// An object is made.
     Create,
-    /// An object is changed.
     Update,
-    /// An object is removed.
     Delete,
-    /// Somebody is connected to it.
+    /// A connection to a subresource such as `exec`.
     Connect,
 }
 
-/// What is to be stored, and what is there.
+/// The new and the old object of a write.
 #[derive(Clone, Copy, Debug)]
 pub struct Change<'a> {
-    /// The new object, served form; null where it goes.
+    /// The new object in its served form, or null for a delete.
     pub new: &'a Value,
-    /// The old one; null where there is none.
+    /// The old object, or null if there is none.
     pub old: &'a Value,
 }
 
-/// A request and what it does.
+/// A request as seen by admission.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Asked<'a> {
     pub(crate) request: &'a Request,
     pub(crate) operation: Operation,
     pub(crate) change: Change<'a>,
     pub(crate) dry_run: bool,
-    /// The version that its objects are told in.
+    /// The version in which its objects are presented.
     pub(crate) version: &'static Kind,
     pub(crate) shared: &'a ServerState,
 }
 
 impl Operation {
-    /// As rules write it.
+    /// Returns the name used in rules.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Create => "CREATE",
@@ -81,14 +80,14 @@ impl Operation {
 }
 
 impl Change<'_> {
-    /// The object that it is about.
+    /// Returns the new object, or the old one for a delete.
     pub(crate) fn subject(&self) -> &Value {
         if self.new.is_null() { self.old } else { self.new }
     }
 }
 
 impl Asked<'_> {
-    /// What rules ask about rights.
+    /// Returns the CEL `authorizer` variable.
     pub(crate) fn authorizer(&self) -> Datum {
         let (rights, user) = (Arc::clone(&self.shared.rules), Arc::clone(&self.request.user));
         let target = &self.request.target;
@@ -122,10 +121,10 @@ impl Asked<'_> {
         Datum::authorizer(authorize, request)
     }
 
-    /// An object of the request's version in another one.
+    /// Converts an object from the request's version to `version`.
     ///
     /// # Errors
-    /// It has yet to be converted.
+    /// Fails if the conversion is still pending.
     pub(crate) fn in_version(&self, version: &'static Kind, object: &Value) -> Result<Value, ApiError> {
         let mut object = object.clone();
         if !object.is_null() && !std::ptr::eq(version, self.request.target.kind) {
@@ -135,10 +134,10 @@ impl Asked<'_> {
         Ok(object)
     }
 
-    /// The way back.
+    /// Converts an object from `version` to the request's version.
     ///
     /// # Errors
-    /// As [`Self::in_version`].
+    /// See [`Self::in_version`].
     pub(crate) fn back_from(&self, version: &'static Kind, mut object: Value) -> Result<Value, ApiError> {
         if !object.is_null() && !std::ptr::eq(version, self.request.target.kind) {
             self.request.conversions.stored(version, &mut object)?;
@@ -147,12 +146,12 @@ impl Asked<'_> {
         Ok(object)
     }
 
-    /// The name of what it is about: the object's, or, where that has none, the one in the path.
+    /// Returns the object's name, or else the name in the path.
     fn name(&self) -> &str {
         Some(meta::name(self.change.subject())).filter(|name| !name.is_empty()).unwrap_or(&self.request.target.name)
     }
 
-    /// The request as a review, and `request` in rules, tell it; without its objects.
+    /// Returns the request without its objects, as used in an AdmissionReview and in the CEL `request` variable.
     pub(crate) fn info(&self) -> Value {
         let (target, user) = (&self.request.target, &self.request.user);
         let told = |kind: &Kind| {
@@ -182,10 +181,10 @@ impl Asked<'_> {
     }
 }
 
-/// Whether all `matchConditions` are true.
+/// Returns whether all `matchConditions` are true.
 ///
 /// # Errors
-/// One cannot be evaluated, and no other is false.
+/// Fails if a condition cannot be evaluated and no other is false.
 pub(crate) fn conditions_hold(conditions: &[Rule], variables: &[(&str, &Datum)]) -> Result<bool, String> {
     /// Cost units for all conditions of a policy or webhook, as upstream.
     const COST_MAX: i64 = 2_500_000;
@@ -203,7 +202,8 @@ pub(crate) fn conditions_hold(conditions: &[Rule], variables: &[(&str, &Datum)])
 }
 
 impl Matching {
-    /// Whether it is about this, and in which version it wants to see it; without any rule it is about everything that the selectors take.
+    /// Returns the version in which to present the request, or `None` if it does not match. Without rules, only the
+    /// selectors apply.
     pub(crate) fn takes(&self, asked: &Asked<'_>, view: &View) -> Option<&'static Kind> {
         let version = self.version(asked)?;
         let objects = [asked.change.new, asked.change.old];
@@ -213,7 +213,7 @@ impl Matching {
         takes.then_some(version)
     }
 
-    /// The request's own version, or else another one of the same objects that a rule names.
+    /// Returns the request's version if a rule matches it, or else an equivalent version that a rule matches.
     fn version(&self, asked: &Asked<'_>) -> Option<&'static Kind> {
         let (own, is_part) = (asked.request.target.kind, asked.request.target.sub.is_some());
         let named =
@@ -243,7 +243,7 @@ pub(crate) fn labels(object: &Value) -> Vec<(&str, &str)> {
     meta::labels(object).collect()
 }
 
-/// Whether a rule is about this request, seen as one for this kind.
+/// Returns whether `rule` matches the request, treated as a request for `kind`.
 fn fits(rule: &Value, asked: &Asked<'_>, kind: &Kind) -> bool {
     let has = |field: &str, wanted: &str| items(rule, field).iter().any(|one| one == "*" || one == wanted);
     let target = &asked.request.target;

@@ -1,9 +1,8 @@
-//! Admission policies: rules in CEL, asked about what is to be stored. First those that change it, then, once nobody changes it any more,
-//! those that refuse it. Main functions: `mutate`, `check`. Spec:
-//! <https://kubernetes.io/docs/reference/access-authn-authz/validating-admission-policy/>,
-//! <https://kubernetes.io/docs/reference/access-authn-authz/mutating-admission-policy/>.
+//! CEL admission policies. Mutating policies run first, and validating policies run on the final object. Evaluation is
+//! a pure function of the request and the state that it reads.
 //!
-//! Pure but for the state that they read.
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/validating-admission-policy/> and
+//! <https://kubernetes.io/docs/reference/access-authn-authz/mutating-admission-policy/>.
 
 use api::{
     kinds::{Kind, namespace::NAMESPACE, read::text},
@@ -31,7 +30,7 @@ const STEPS: i64 = 10_000_000;
 /// Bytes of an audit annotation, as upstream. A longer one is truncated.
 const NOTE_MAX: usize = 10 << 10;
 
-/// What rules see.
+/// The CEL variables and cost budget of one policy evaluation.
 struct Scene {
     variables: Vec<(&'static str, Datum)>,
     steps: Steps,
@@ -79,15 +78,15 @@ impl Scene {
     }
 }
 
-/// Whether policies may have a say in requests for a kind.
+/// Returns whether any bound policy exists.
 pub(crate) fn are_due(shared: &ServerState, view: &View) -> bool {
     !shared.policies.of(view).is_empty()
 }
 
-/// The object as policies want it.
+/// Runs the mutating policies and returns the resulting object.
 ///
 /// # Errors
-/// 500 where one that must not fail does.
+/// 500 if a policy with `failurePolicy: Fail` fails.
 pub(crate) fn mutate(shared: &ServerState, view: &View, asked: &Asked<'_>) -> Result<Value, ApiError> {
     let mut object = asked.change.new.clone();
     if object.is_null() {
@@ -98,7 +97,7 @@ pub(crate) fn mutate(shared: &ServerState, view: &View, asked: &Asked<'_>) -> Re
     for policy in all.iter().filter(|policy| policy.mutates) {
         let changed = mutated(shared, view, asked, policy, &mut object)?;
         if changed {
-            // Those that want it see what others did after them, once.
+            // Earlier policies with `reinvocationPolicy: IfNeeded` run once more.
             again.extend(all.iter().take_while(|one| !std::ptr::eq(*one, policy)).filter(|one| one.reinvoked));
         }
     }
@@ -109,7 +108,7 @@ pub(crate) fn mutate(shared: &ServerState, view: &View, asked: &Asked<'_>) -> Re
     Ok(object)
 }
 
-/// Whether a policy changed the object.
+/// Runs one mutating policy. Returns whether it changed the object.
 fn mutated(
     shared: &ServerState,
     view: &View,
@@ -163,10 +162,10 @@ fn change(kind: &Kind, how: How, object: &mut Value, said: &Value) -> Result<(),
     done.map_err(|status| status.message)
 }
 
-/// Asks all policies that may refuse; returns warnings.
+/// Runs the validating policies and returns their warnings.
 ///
 /// # Errors
-/// What the first that refuses says.
+/// The first denial.
 pub(crate) fn check(shared: &ServerState, view: &View, asked: &Asked<'_>) -> Result<Vec<String>, ApiError> {
     let mut warnings = Vec::new();
     for policy in shared.policies.of(view).iter().filter(|policy| !policy.mutates) {
@@ -194,7 +193,7 @@ pub(crate) fn check(shared: &ServerState, view: &View, asked: &Asked<'_>) -> Res
                         warnings.push(told);
                     }
                     if binding.audits {
-                        tracing::info!(policy = policy.name, binding = binding.name, why, "a policy noted a request");
+                        tracing::info!(policy = policy.name, binding = binding.name, why, "admission policy audit: validation failed");
                     }
                     if binding.denies {
                         return Err(denied(asked, policy, binding, &why, reason));
@@ -206,7 +205,7 @@ pub(crate) fn check(shared: &ServerState, view: &View, asked: &Asked<'_>) -> Res
     Ok(warnings)
 }
 
-/// Writes the annotations for audit logs, which are lines of ours.
+/// Writes the policy's audit annotations to the server's log.
 fn note(policy: &Policy, binding: &Binding, scene: &Scene) {
     for (key, rule) in &policy.notes {
         match scene.ask(rule) {
@@ -217,17 +216,17 @@ fn note(policy: &Policy, binding: &Binding, scene: &Scene) {
                         binding = binding.name,
                         key,
                         value = &value[..value.floor_char_boundary(NOTE_MAX)],
-                        "a policy noted a request"
+                        "admission policy audit annotation"
                     );
                 }
             }
-            Err(why) => tracing::info!(policy = policy.name, key, why, "a policy could not note a request"),
+            Err(why) => tracing::info!(policy = policy.name, key, why, "cannot evaluate an admission policy's audit annotation"),
         }
     }
 }
 
 impl policies::Validation {
-    /// What it has against the request, and of which sort that is.
+    /// Returns the message and reason if the validation fails.
     fn refusal(&self, scene: &Scene, may_fail: bool) -> Option<(String, &'static str)> {
         let why = match scene.ask(&self.rule) {
             Ok(told) if told.as_bool() == Some(true) => return None,
@@ -249,7 +248,8 @@ impl policies::Validation {
     }
 }
 
-/// What a policy is asked with by a binding: nothing where that is not about the request, else each set of parameters.
+/// Returns the parameters to evaluate a binding with, one entry per evaluation. Empty if the binding does not match the
+/// request.
 fn parameters(
     shared: &ServerState,
     view: &View,

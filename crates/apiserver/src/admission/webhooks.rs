@@ -1,7 +1,9 @@
-//! Asks admission policies and webhooks about a write, between its decision and its proposal: first those that may change the object, then
-//! those that may refuse it. Main type: [`Attention`]. Spec: <https://kubernetes.io/docs/reference/access-authn-authz/extensible-admission-controllers/>.
+//! Runs admission policies and webhooks on a write, after it is decided and before it is proposed: first the mutating
+//! ones, then the validating ones. See
+//! <https://kubernetes.io/docs/reference/access-authn-authz/extensible-admission-controllers/>.
 //!
-//! Webhooks see what would be stored. What they change is decided on anew, with all checks, as if the client had sent it.
+//! Webhooks see the object as it would be stored. A mutated object is decided again with all checks, as if the client
+//! had sent it.
 
 use api::{
     kinds::{Kind, webhook_configuration::GROUP, workload::scale},
@@ -26,37 +28,37 @@ use crate::{
 
 mod call;
 
-/// A write that webhooks may have a say in.
+/// The state of dynamic admission (policies and webhooks) for one write.
 #[derive(Debug)]
 pub struct Attention<'a> {
     request: &'a Request,
     connects: bool,
     deletes: bool,
     dry_run: bool,
-    /// Those that may change it were asked.
+    /// Whether the mutating phase has run.
     mutated: bool,
-    /// What was last found to be allowed.
+    /// The last object that passed validation.
     allowed: Option<Value>,
-    /// What they have to say to the client.
+    /// Warnings for the client.
     pub warnings: Vec<String>,
 }
 
 impl<'a> Attention<'a> {
-    /// For a request.
+    /// Creates the admission state for a request.
     #[must_use]
     pub fn new(request: &'a Request, deletes: bool, dry_run: bool) -> Self {
         Self { request, connects: false, deletes, dry_run, mutated: false, allowed: None, warnings: Vec::new() }
     }
 
-    /// Whether a decision lacks something that has to be converted.
+    /// Returns whether the decision needs a conversion that is still pending.
     pub(crate) fn lacks(&self) -> bool {
         self.request.conversions.lacks()
     }
 
-    /// Has converted what a decision lacked.
+    /// Runs the pending conversions.
     ///
     /// # Errors
-    /// Why it cannot be.
+    /// Fails if a conversion fails.
     pub(crate) async fn convert(&self, shared: &ServerState) -> Result<(), ApiError> {
         self.request.conversions.fetch(shared).await
     }
@@ -70,10 +72,10 @@ impl<'a> Attention<'a> {
         }
     }
 
-    /// What these operations do, as the request's version of the kind serves it.
+    /// Returns the new and the old object of a write, in the request's version.
     ///
     /// # Errors
-    /// Something has yet to be converted.
+    /// Fails if a conversion is still pending.
     pub(crate) fn change(&self, view: &View, ops: &[Op]) -> Result<(Value, Value), ApiError> {
         let Some(first @ (Op::Put { key, .. } | Op::Delete(key))) = ops.first() else { return Ok(Default::default()) };
         let old = view.get(key).map_or(Ok(Value::Null), |record| self.request.served(record))?;
@@ -87,11 +89,11 @@ impl<'a> Attention<'a> {
         Ok((new, old))
     }
 
-    /// Whether anybody may have to be asked. Cheap where there are neither webhooks nor policies.
+    /// Returns whether any webhook or policy might apply. Cheap if there are none.
     #[must_use]
     pub fn is_due(&self, shared: &ServerState, view: &View) -> bool {
         let is_asked = || !shared.webhooks.of(view).is_empty() || policies::are_due(shared, view);
-        // They all lie under one prefix; mostly nothing does.
+        // All webhooks and policies share one key prefix, which is usually empty.
         let are_there = view.range(&format!("{GROUP}/"), None).next().is_some();
         are_there && self.request.target.kind.group != GROUP && is_asked()
     }
@@ -101,10 +103,10 @@ impl<'a> Attention<'a> {
         Asked { request: self.request, operation, change, dry_run: self.dry_run, version, shared }
     }
 
-    /// Asks; returns the object that is to be decided on instead, if somebody changed it.
+    /// Runs admission. If the object was mutated, returns it so that the write can be decided again.
     ///
     /// # Errors
-    /// What a webhook says against it, or why one could not be asked.
+    /// A denial, or the reason that a webhook could not be called.
     pub async fn ask(
         &mut self,
         shared: &ServerState,
@@ -124,7 +126,7 @@ impl<'a> Attention<'a> {
                     changed_after[..index].fill(true);
                 }
             }
-            // Those that want it see what others did after them, once.
+            // Webhooks with `reinvocationPolicy: IfNeeded` run once more if a later one changed the object.
             let again = mutating.iter().zip(&changed_after).filter(|(webhook, changed)| webhook.reinvoked && **changed);
             for (webhook, _) in again {
                 self.mutate(shared, view, webhook, &mut object, change.old).await?;
@@ -151,7 +153,7 @@ impl<'a> Attention<'a> {
         self.request.target.sub.is_some_and(|sub| sub.name == scale::NAME)
     }
 
-    /// An object as the request is about it: through `scale` that is its size.
+    /// Returns the object as admission sees it. For `scale`, that is the Scale.
     fn seen(&self, object: &Value) -> Value {
         match self.is_scale() && !object.is_null() {
             true => scale::of(self.request.target.kind, object),
@@ -159,7 +161,7 @@ impl<'a> Attention<'a> {
         }
     }
 
-    /// The whole object with what webhooks made of the part that they saw. What a custom kind's schema does not know is no part of it.
+    /// Merges a mutated Scale back into the full object, or prunes unknown fields from a mutated custom resource.
     fn taken_over(&self, whole: &Value, mut seen: Value) -> Value {
         let kind = self.request.target.kind;
         if !self.is_scale() {
@@ -171,7 +173,7 @@ impl<'a> Attention<'a> {
         changed
     }
 
-    /// Whether the webhook changed the object.
+    /// Calls a mutating webhook. Returns whether it changed the object.
     async fn mutate(
         &mut self,
         shared: &ServerState,
@@ -198,7 +200,7 @@ impl<'a> Attention<'a> {
         Ok(is_other)
     }
 
-    /// Asks one webhook, if it wants to know; `None` where it does not, or where its silence does not matter.
+    /// Calls one webhook. Returns `None` if it does not match, or if it failed and its failure policy is `Ignore`.
     async fn one(
         &self,
         shared: &ServerState,
@@ -222,7 +224,7 @@ impl<'a> Attention<'a> {
             Ok(answer) if answer.allowed => Ok(Some((answer, version))),
             Ok(answer) => Err(denied(&webhook.name, &answer.status)),
             Err(why) if webhook.may_fail => {
-                tracing::warn!(webhook = webhook.name, why, "a webhook could not be asked, and goes unheard");
+                tracing::warn!(webhook = webhook.name, why, "webhook call failed; ignored because of its failure policy");
                 Ok(None)
             }
             Err(why) => Err(webhook.failed(&format!("failed to call webhook: {why}"))),
@@ -230,11 +232,11 @@ impl<'a> Attention<'a> {
     }
 }
 
-/// Asks about what is stored nowhere: an eviction, a binding, or how somebody is to be connected to a pod. Returns what becomes of it, and
-/// warnings.
+/// Runs admission on an object that is not stored: an eviction, a binding or connect options. Returns the resulting
+/// object and warnings.
 ///
 /// # Errors
-/// As [`Attention::ask`].
+/// See [`DynamicAdmission::admit`].
 pub(crate) async fn consider(
     shared: &ServerState,
     request: &Request,
@@ -251,7 +253,7 @@ pub(crate) async fn consider(
     Ok((object, attention.warnings))
 }
 
-/// The question.
+/// Builds the AdmissionReview request.
 fn review(webhook: &Webhook, uid: &str, asked: &Asked<'_>) -> Value {
     let mut request = asked.info();
     request["uid"] = uid.into();
@@ -260,7 +262,7 @@ fn review(webhook: &Webhook, uid: &str, asked: &Asked<'_>) -> Value {
     json!({ "apiVersion": format!("admission.k8s.io/{}", webhook.review), "kind": "AdmissionReview", "request": request })
 }
 
-/// What a client is told when a webhook says no.
+/// Returns the error for a webhook's denial.
 fn denied(webhook: &str, status: &Value) -> ApiError {
     let text = |field: &str| status.get(field).and_then(Value::as_str).unwrap_or_default();
     let by = format!("admission webhook {webhook:?} denied the request");
@@ -275,7 +277,7 @@ fn denied(webhook: &str, status: &Value) -> ApiError {
 }
 
 impl Webhook {
-    /// Whether its conditions hold.
+    /// Returns whether the webhook's match conditions hold.
     fn wants(&self, asked: &Asked<'_>) -> Result<bool, ApiError> {
         if self.conditions.is_empty() {
             return Ok(true);

@@ -1,5 +1,7 @@
-//! A request that another API server answers. It is told who asks, and believes that by this server's certificate. Main function: [`answer`].
-//! Spec: <https://kubernetes.io/docs/tasks/extend-kubernetes/configure-aggregation-layer/>.
+//! Proxies a request to an extension API server. The user's identity is passed in headers, which the server trusts
+//! because of the front proxy certificate.
+//!
+//! See <https://kubernetes.io/docs/tasks/extend-kubernetes/configure-aggregation-layer/>.
 
 use std::sync::Arc;
 
@@ -18,10 +20,10 @@ use crate::{
     streams::proxy::{self, headers::Asked, relay},
 };
 
-/// Begins the names of headers that say who asks; nobody but this server may send them on.
+/// Prefix of the identity headers. Only this server may set them.
 const REMOTE: &str = "x-remote-";
 
-/// Asks the other server, and gives what it answers.
+/// Forwards the request and returns the extension server's response.
 pub(crate) async fn answer(
     shared: &Arc<ServerState>,
     user: &User,
@@ -37,7 +39,7 @@ pub(crate) async fn answer(
     *request.method_mut() = head.method.clone();
     *request.version_mut() = Version::HTTP_11;
     let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
-    *request.uri_mut() = path.parse().map_err(|_| ApiError::bad_request("the path cannot be asked for"))?;
+    *request.uri_mut() = path.parse().map_err(|_| ApiError::bad_request("the request path is invalid"))?;
     *request.headers_mut() = told(asked.for_server(&remote.host()), user);
     let connection = remote.connect(shared).await.map_err(dial::unreachable)?;
     let mut response = proxy::send(shared, connection, request, kept).await?;
@@ -46,7 +48,7 @@ pub(crate) async fn answer(
     let headers = proxy::headers::for_client(fields, upgrades, str::to_owned);
     let body = match (upgrades, upgrade.filter(|_| wants)) {
         (true, Some(client)) => relay::join(lease, client, response),
-        (true, None) => return Err(dial::unreachable("it changed the protocol unasked")),
+        (true, None) => return Err(dial::unreachable("the backend switched protocols without an upgrade request")),
         (false, _) => relay::body(lease, response),
     };
     let mut answer = Response::new(body);
@@ -55,7 +57,7 @@ pub(crate) async fn answer(
     Ok(answer)
 }
 
-/// The headers, with who asks.
+/// Replaces any identity headers from the client with those of `user`.
 pub(crate) fn told(mut headers: HeaderMap, user: &User) -> HeaderMap {
     let forged: Vec<HeaderName> = headers.keys().filter(|name| name.as_str().starts_with(REMOTE)).cloned().collect();
     forged.iter().for_each(|name| _ = headers.remove(name));
@@ -76,7 +78,7 @@ pub(crate) fn told(mut headers: HeaderMap, user: &User) -> HeaderMap {
     headers
 }
 
-/// A key as part of a header's name: what cannot stand there is escaped with percent signs.
+/// Percent-encodes the characters of a key that are not allowed in a header name.
 fn escaped(key: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.!#$&'*+^`|~".contains(&byte);
     key.bytes().map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
@@ -89,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_can_say_that_he_is_another() {
+    fn strips_forged_identity_headers() {
         let mut sent = HeaderMap::new();
         sent.insert("x-remote-user", HeaderValue::from_static("admin"));
         sent.insert("x-remote-extra-a", HeaderValue::from_static("b"));

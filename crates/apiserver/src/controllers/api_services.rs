@@ -14,13 +14,13 @@ use crate::{
     state::{ServerState, catalog::Offer},
 };
 
-/// Between two looks at servers that answer.
+/// Probe interval while all extension servers are available.
 const PERIOD: Duration = Duration::from_secs(30);
 
-/// The same while one does not.
+/// Probe interval while any extension server is unavailable.
 const IMPATIENT: Duration = Duration::from_secs(2);
 
-/// Keeps the registry equal to the store, discovery equal to what the servers offer, and their conditions true.
+/// Keeps the registry, discovery and the `Available` conditions in sync with the store and the extension servers.
 pub(crate) async fn follow(shared: Arc<ServerState>) {
     let scope = Scope { prefix: object::prefix(&API_SERVICE, ""), index: None };
     loop {
@@ -54,7 +54,7 @@ pub(crate) async fn follow(shared: Arc<ServerState>) {
     }
 }
 
-/// Asks all of them; tells when to ask again.
+/// Probes all extension servers. Returns the delay until the next probe.
 async fn look(shared: &Arc<ServerState>, view: &View) -> Option<Duration> {
     let all = shared.aggregation.0.load_full();
     let told = join_all(all.iter().map(|remote| remote.look(shared))).await;
@@ -77,7 +77,7 @@ async fn look(shared: &Arc<ServerState>, view: &View) -> Option<Duration> {
     (!all.is_empty()).then_some(wait)
 }
 
-/// Writes down whether one answers, where that is news.
+/// Updates the `Available` condition of an APIService if it changed.
 async fn note(shared: &Arc<ServerState>, view: &View, name: &str, why: Option<&String>) {
     let Some(record) = view.get(&object::key(&API_SERVICE, "", name)) else { return };
     let mut one = object::decode(record);

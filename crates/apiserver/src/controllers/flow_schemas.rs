@@ -11,10 +11,10 @@ use tokio::time::sleep;
 use super::conditions;
 use crate::{flow_control::Flow, object, state::ServerState};
 
-/// Pause before the configuration is followed anew after the store's watch ended.
+/// Delay before the configuration is reloaded after the store watch ends.
 const RESTART: Duration = Duration::from_millis(200);
 
-/// Keeps the configuration equal to the store's.
+/// Keeps the configuration in sync with the store.
 pub(crate) async fn follow(shared: Arc<ServerState>) {
     let scopes = [&FLOW_SCHEMA, &PRIORITY_LEVEL_CONFIGURATION]
         .map(|kind| Scope { prefix: object::prefix(kind, ""), index: None });
@@ -41,7 +41,7 @@ pub(crate) async fn follow(shared: Arc<ServerState>) {
     }
 }
 
-/// Writes down which schemas lead nowhere, where that is news.
+/// Updates the `Dangling` condition of each FlowSchema if it changed.
 async fn note(shared: &Arc<ServerState>, view: &View) {
     for mut schema in view.range(&object::prefix(&FLOW_SCHEMA, ""), None).map(|record| object::decode(record)) {
         let level = flow_control::level(&schema).to_owned();
@@ -60,7 +60,7 @@ fn refresh(flow: &Flow, view: &View) {
     let all =
         |kind| view.range(&object::prefix(kind, ""), None).map(|record| object::decode(record)).collect::<Vec<_>>();
     let (schemas, levels) = (all(&FLOW_SCHEMA), all(&PRIORITY_LEVEL_CONFIGURATION));
-    // A cluster that is about to get its own goes by the usual ones.
+    // Keep the defaults until the cluster's own configuration has been created.
     if !schemas.is_empty() && !levels.is_empty() {
         flow.set(schemas.into_iter(), &levels);
     }

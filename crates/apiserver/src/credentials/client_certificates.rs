@@ -1,5 +1,5 @@
-//! Which client certificates count no more, and who still lives by what is about to be dropped: credentials of an authority or
-//! a key that has a successor. Both change while the server runs. Main types: [`Trust`]; [`Lease`] ends what lasts.
+//! Tracks revoked client certificates and, during a rotation, which users still use the old CA or key. Both can change
+//! at run time. [`RequestLifetime`] ends long-running requests whose certificate is no longer valid.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -10,10 +10,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::secrets::Secrets;
 
-/// Users remembered while an authority is replaced, about 100 B each. Beyond it, newcomers are not told of.
+/// Maximum number of users tracked during a rotation, at about 100 bytes each. Further users are not reported.
 const USERS: usize = 65_536;
 
-/// See the file's head.
+/// The current trust state for client certificates, and credential usage during a rotation.
 #[derive(Debug, Default)]
 pub struct Trust {
     terms: watch::Sender<Terms>,
@@ -23,15 +23,15 @@ pub struct Trust {
 #[derive(Debug, Default)]
 struct Terms {
     revoked: Revoked,
-    /// Key identifiers of the authorities that clients' certificates may be of.
+    /// Key identifiers of the trusted client CAs.
     trusted: BTreeSet<Vec<u8>>,
-    /// Those of authorities that were among them: a connection may be older than the end of its authority.
+    /// Key identifiers of formerly trusted CAs. A connection can outlive its CA.
     dropped: BTreeSet<Vec<u8>>,
-    /// Key identifier of the authority that has a successor.
+    /// Key identifier of the CA that is being rotated out.
     fading: Option<Vec<u8>>,
 }
 
-/// How long a request may last: while the server runs, and the certificate counts that it came with.
+/// Signals that a request must end, because the server is stopping or the client certificate is no longer valid.
 #[derive(Clone, Debug)]
 pub struct Lease {
     closing: CancellationToken,
@@ -40,11 +40,11 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Returns at its end.
+    /// Resolves when the request must end.
     pub async fn ended(mut self) {
         let withdrawn = async {
             match self.certificate {
-                // No terms come any more where the server is gone.
+                // The channel closes when the server is dropped.
                 Some(certificate) => drop(self.terms.wait_for(|terms| !terms.know(&certificate)).await),
                 None => std::future::pending().await,
             }
@@ -57,23 +57,23 @@ impl Lease {
 }
 
 impl Terms {
-    /// Whether nobody has taken back this certificate or its authority.
+    /// Returns whether the certificate is unrevoked and its CA has not been removed.
     fn know(&self, certificate: &Certificate) -> bool {
         !self.dropped.contains(&certificate.authority) && !self.revoked.covers(certificate)
     }
 }
 
-/// When a user last came with what, in Unix seconds; 0 is never.
+/// When a user last authenticated with each kind of credential, in Unix seconds. 0 means never.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
-    /// With a credential that is about to end.
+    /// With a credential that is being rotated out.
     pub old: i64,
-    /// With one that stays.
+    /// With a current credential.
     pub new: i64,
 }
 
 impl Trust {
-    /// Goes by these from now on.
+    /// Applies new secrets.
     pub(crate) fn set(&self, secrets: &Secrets) {
         let fading = secrets.fading_root.as_ref().map(|root| key_id(root));
         let trusted = secrets.client_roots.iter().map(|root| key_id(root)).filter(|id| !id.is_empty());
@@ -91,7 +91,8 @@ impl Trust {
         });
     }
 
-    /// Whether this certificate still counts: TLS has looked at it only when the connection began. Takes note of who came with it.
+    /// Returns whether the certificate is still valid, which TLS checks only during the handshake. Also records its
+    /// use.
     pub(crate) fn takes(&self, certificate: &Certificate, now: i64) -> bool {
         let terms = self.terms.borrow();
         if let Some(fading) = &terms.fading {
@@ -100,14 +101,15 @@ impl Trust {
         now <= certificate.until && terms.know(certificate)
     }
 
-    /// For a request over a connection with this certificate, which may bring a token instead of one that counts no more.
+    /// Returns the lifetime of a request on a connection with this certificate. An already invalid certificate is
+    /// ignored, because the request may use a token instead.
     pub(crate) fn lease(&self, closing: &CancellationToken, certificate: Option<&Certificate>) -> Lease {
         let terms = self.terms.subscribe();
         let certificate = certificate.filter(|one| terms.borrow().know(one)).cloned();
         Lease { closing: closing.clone(), terms, certificate }
     }
 
-    /// Takes note of who came with a credential that is about to end, or with one that stays.
+    /// Records that a user authenticated with an old or a current credential.
     pub(crate) fn note(&self, user: &str, old: bool, now: i64) {
         if self.terms.borrow().fading.is_none() {
             return;
@@ -120,7 +122,7 @@ impl Trust {
         *(if old { &mut seen.old } else { &mut seen.new }) = now;
     }
 
-    /// Who came with what while an authority is replaced.
+    /// Returns each user's credential usage during the current rotation.
     pub(crate) fn seen(&self) -> HashMap<String, Seen> {
         self.seen.lock().clone()
     }
@@ -135,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_outlives_neither_its_certificate_nor_its_authority() {
+    fn rejects_certificate_after_expiry_or_ca_removal() {
         let user = Arc::new(User::new("ann", &[]));
         let certificate = Certificate { user, id: "a".into(), from: 0, until: 100, authority: vec![1] };
         let trust = Trust::default();

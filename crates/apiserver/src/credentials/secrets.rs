@@ -1,56 +1,56 @@
-//! Keys and trust roots the API server holds; never shown.
+//! The API server's keys and trust roots. Keys are never printed.
 
 use std::fmt;
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-/// What the API server proves itself with and trusts. `Debug` shows no key.
+/// The API server's credentials and trust roots. `Debug` omits the keys.
 pub struct Secrets {
     /// Serving certificate, leaf first.
     pub serving_chain: Vec<CertificateDer<'static>>,
-    /// Its private key.
+    /// The serving certificate's private key.
     pub serving_key: PrivateKeyDer<'static>,
-    /// Further ones, for names that it lacks.
+    /// Additional serving certificates, for names that the main one lacks.
     pub more_serving: Vec<Named>,
     /// Roots of client certificates (API client CA, node CA).
     pub client_roots: Vec<CertificateDer<'static>>,
-    /// The CA that signed the serving certificate, in PEM: what clients pin, published to them.
+    /// The CA of the serving certificate, in PEM. It is published for clients to pin.
     pub serving_ca_pem: String,
     /// Private key that signs ServiceAccount tokens, PKCS#8 PEM.
     pub token_key_pem: String,
-    /// Further such keys, whose tokens are taken too.
+    /// Additional keys whose tokens are also accepted.
     pub more_token_keys_pem: Vec<String>,
-    /// That of the client roots which has a successor and is about to be dropped.
+    /// The client root that is being rotated out.
     pub fading_root: Option<CertificateDer<'static>>,
-    /// Client certificates that count no more.
+    /// Revoked client certificates.
     pub revoked: auth::certificate::Revoked,
-    /// What servers of other API groups know this one by.
+    /// The client certificate for requests to extension API servers.
     pub front_proxy: Option<FrontProxy>,
 }
 
-/// A serving certificate for clients that ask for one of its names.
+/// A serving certificate that is selected by SNI.
 pub struct Named {
-    /// These.
+    /// The DNS names that select it.
     pub names: Vec<String>,
-    /// Leaf first.
+    /// The certificate chain, leaf first.
     pub chain: Vec<CertificateDer<'static>>,
-    /// Its private key.
+    /// The private key.
     pub key: PrivateKeyDer<'static>,
 }
 
 impl fmt::Debug for Named {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Named").field(&self.names).finish()
+        f.debug_tuple("SniCertificate").field(&self.names).finish()
     }
 }
 
-/// How this server proves that it speaks for a user whom it has asked who he is.
+/// The front proxy credentials, with which this server forwards an authenticated user's request to an extension server.
 pub struct FrontProxy {
     /// Certificate, leaf first.
     pub chain: Vec<CertificateDer<'static>>,
-    /// Its private key.
+    /// The private key.
     pub key: PrivateKeyDer<'static>,
-    /// Who signed it, in PEM: what those servers are told to believe.
+    /// The issuing CA in PEM, which is published for extension servers to trust.
     pub authority_pem: String,
 }
 

@@ -1,5 +1,6 @@
-//! ServiceAccount tokens: signing them, and finding out whose a bearer token is. Main type: [`Tokens`].
-//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#bound-service-account-tokens>.
+//! Signs ServiceAccount tokens and authenticates bearer tokens.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#bound-service-account-tokens>.
 
 use std::sync::Arc;
 
@@ -20,12 +21,12 @@ use tokio::sync::Semaphore;
 
 use crate::{config::Config, object};
 
-/// Signs and reads tokens.
+/// Signs and verifies tokens.
 pub struct Tokens {
     keys: ArcSwap<Keys>,
     audiences: Vec<String>,
     cache: Mutex<TokenCache>,
-    /// One place, for [`note`].
+    /// A single permit that limits last-used updates to one at a time.
     pub(crate) noting: Arc<Semaphore>,
 }
 
@@ -40,46 +41,46 @@ impl std::fmt::Debug for Tokens {
     }
 }
 
-/// Why the signing key cannot work.
+/// The signing key is unusable.
 #[derive(Debug, thiserror::Error)]
-#[error("the key of ServiceAccount tokens is not usable")]
+#[error("the ServiceAccount token key is not usable")]
 pub struct TokensError(#[from] KeyError);
 
-/// Why a bearer token names no user.
+/// The reason that a bearer token was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// The token itself is no good.
+    /// The token is invalid.
     #[error(transparent)]
     Token(#[from] VerifyError),
-    /// What it was bound to is gone.
+    /// The object that the token is bound to no longer exists.
     #[error(transparent)]
     Bound(#[from] auth::token::BoundError),
-    /// The Secret that it lay in is gone, or no longer holds it.
+    /// The token's Secret was deleted or no longer contains it.
     #[error(transparent)]
     Secret(#[from] SecretError),
 }
 
 impl Tokens {
-    /// Signs with one key (PKCS#8 PEM), and takes what it or one of `more` signed.
+    /// Signs with `key_pem` (PKCS#8 PEM), and accepts tokens signed by it or by any key in `more`.
     ///
     /// # Errors
-    /// Where one is no such key.
+    /// Fails if a key is invalid.
     pub fn new(config: &Config, key_pem: &str, more: &[String]) -> Result<Self, TokensError> {
         let keys = ArcSwap::from_pointee(Keys::new(config, key_pem, more)?);
         Ok(Self { keys, audiences: config.audiences(), cache: Mutex::default(), noting: Arc::new(Semaphore::new(1)) })
     }
 
-    /// As if made anew with these.
+    /// Replaces the keys, as in [`Self::new`].
     ///
     /// # Errors
-    /// Where one is no such key; nothing changes then.
+    /// Fails if a key is invalid. Nothing changes in that case.
     pub fn set(&self, config: &Config, key_pem: &str, more: &[String]) -> Result<(), TokensError> {
         self.keys.store(Keys::new(config, key_pem, more)?.into());
         self.cache.lock().clear();
         Ok(())
     }
 
-    /// Whose token it is, for the audiences wanted (none: the API's own), on this state of the cluster.
+    /// Authenticates a token against `view`. If `audiences` is empty, the API's own audiences apply.
     ///
     /// # Errors
     /// See [`TokenError`].
@@ -105,26 +106,26 @@ impl Tokens {
     /// Signs claims.
     ///
     /// # Errors
-    /// Where the key fails.
+    /// Fails if signing fails.
     pub fn mint(&self, claims: &Claims) -> Result<String, KeyError> {
         self.keys.load().signer.mint(claims)
     }
 
-    /// Whether the key that signs now signed this token, which was found good.
+    /// Returns whether an already verified token was signed with the current key.
     #[must_use]
     pub fn is_of_today(&self, token: &str) -> bool {
         self.keys.load().signer.is_named_by(token)
     }
 
-    /// Signs the token of a Secret, for the account that its annotations name.
+    /// Signs a legacy token for the ServiceAccount named in a Secret's annotations.
     ///
     /// # Errors
-    /// Where the key fails.
+    /// Fails if signing fails.
     pub fn mint_for(&self, secret: &Value) -> Result<String, KeyError> {
         self.keys.load().signer.mint_for(secret)
     }
 
-    /// Audiences the API itself takes.
+    /// Returns the API's own audiences.
     #[must_use]
     pub fn audiences(&self) -> &[String] {
         &self.audiences
@@ -157,7 +158,7 @@ impl Keys {
     }
 }
 
-/// What tokens are bound to, as stored.
+/// Looks up bound objects in the store.
 struct Stored<'a> {
     view: &'a View,
     now: Timestamp,

@@ -1,9 +1,9 @@
-//! What other servers offer, from the old form of discovery to the aggregated one. Main function: [`resources`].
+//! Converts the legacy discovery documents of extension servers to the aggregated format.
 
 use api::kinds::read::{is_true, text};
 use serde_json::{Value, json};
 
-/// The resources of a list (`APIResourceList`), each with its parts.
+/// Converts the entries of an `APIResourceList`, nesting subresources under their resource.
 pub(super) fn resources(group: &str, version: &str, all: &[Value]) -> Vec<Value> {
     let (parts, whole): (Vec<&Value>, Vec<&Value>) = all.iter().partition(|one| text(one, "/name").contains('/'));
     whole.into_iter().map(|one| resource((group, version), one, &parts)).collect()
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_belong_to_their_resource() {
+    fn nests_subresources_under_resource() {
         let list = [
             json!({ "name": "pods", "singularName": "", "namespaced": true, "kind": "PodMetrics", "verbs": ["get"] }),
             json!({ "name": "pods/status", "kind": "PodMetrics", "verbs": ["update"] }),

@@ -1,5 +1,6 @@
-//! Discovery, in the old form (one document per group version) and the aggregated one.
-//! Spec: <https://kubernetes.io/docs/concepts/overview/kubernetes-api/#discovery-api>.
+//! API discovery, in the legacy format (one document per group version) and the aggregated format.
+//!
+//! See <https://kubernetes.io/docs/concepts/overview/kubernetes-api/#discovery-api>.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -28,10 +29,10 @@ use crate::{
     },
 };
 
-/// Of a hash of a stored version; upstream's number.
+/// Length of a storage version hash, as upstream.
 const STORAGE_HASH_BYTES: usize = 8;
 
-/// `/api`. A client that comes by an address of a Service is told of the API's own.
+/// `/api`. A client whose address is in the Service range also gets the API's Service address.
 pub(super) fn core_versions(config: &Config, client: Option<IpAddr>) -> Value {
     let mut addresses = vec![json!({ "clientCIDR": "0.0.0.0/0", "serverAddress": config.advertised() })];
     let services = config.service_ranges.first().and_then(|range| range.parse::<IpNet>().ok());
@@ -60,7 +61,7 @@ pub(super) fn group(served: &Served, name: &str) -> Option<Value> {
     Some(document)
 }
 
-/// All groups but the core one, with their versions, the preferred first: ours, then those of other servers.
+/// Returns all groups except core, each with its versions (preferred first). Local groups precede aggregated ones.
 fn named(served: &Served) -> Vec<(&str, Vec<&str>)> {
     let own = served.catalog.groups().iter().filter(|group| !group.name.is_empty());
     let mut all: Vec<(&str, Vec<&str>)> = own.map(|group| (group.name, group.versions.clone())).collect();
@@ -118,7 +119,7 @@ fn entries(kind: &'static Kind) -> Vec<Value> {
     all
 }
 
-/// Changes with the version in which objects are stored: whoever migrates them waits for it.
+/// Returns a hash that changes with the storage version. Storage migrators watch it.
 fn storage_hash(stored: &Kind) -> String {
     let hash = Sha256::digest(format!("{}/{}/{}", stored.group, stored.version, stored.kind));
     STANDARD.encode(&hash[..STORAGE_HASH_BYTES])
@@ -145,7 +146,7 @@ fn part(kind: &Kind, sub: &Subresource) -> Value {
     entry
 }
 
-/// The version of aggregated discovery the client prefers over the old form, if any.
+/// Returns the aggregated discovery version that the client prefers to the legacy format, if any.
 pub(super) fn aggregated_version(head: &Head) -> Option<&'static str> {
     let header = head.text(header::ACCEPT)?;
     for range in accept::ranges(header) {
@@ -172,7 +173,7 @@ impl Aggregated {
     }
 }
 
-/// `/api` and `/apis` in the aggregated form.
+/// Serves `/api` or `/apis` in the aggregated format.
 pub(super) fn aggregated(served: &Served, head: &Head, root: &str) -> Response<ReplyBody> {
     let documents = served.aggregated.get_or_init(|| Aggregated::new(served));
     let beta = aggregated_version(head) == Some("v2beta1");
@@ -239,12 +240,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stored_versions_have_upstreams_hashes() {
+    fn storage_hashes_match_upstream() {
         assert_eq!([storage_hash(&POD), storage_hash(&DEPLOYMENT)], ["xPOwRZ+Yhw8=", "8aSe+NMegvE="]);
     }
 
     #[test]
-    fn clients_are_told_how_to_reach_the_api() {
+    fn advertises_server_addresses() {
         let config = Config { advertise_address: "api.example.com:443".into(), ..Config::default() };
         let check = |client: Option<&str>, expect: &[&str]| {
             let told = core_versions(&config, client.map(|client| client.parse().unwrap()));

@@ -1,5 +1,6 @@
-//! OpenAPI documents: rendered when first asked for, kept as bytes, told apart by the hash of their content.
-//! Spec: <https://kubernetes.io/docs/concepts/overview/kubernetes-api/#openapi-v3>.
+//! OpenAPI documents. Each is rendered on first request, cached as bytes and identified by its content hash.
+//!
+//! See <https://kubernetes.io/docs/concepts/overview/kubernetes-api/#openapi-v3>.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use crate::{
     version::GIT_VERSION,
 };
 
-/// Those of this server, and those of others that answer for a group.
+/// Returns the documents of this server and of the extension servers.
 fn documents(shared: &ServerState) -> Vec<Arc<Document>> {
     let served = shared.catalogs.now();
     let mut all = shared.catalogs.v3.of(&served.catalog);
@@ -31,7 +32,8 @@ pub(super) fn index(shared: &ServerState) -> Value {
     openapi::index(documents(shared).iter().map(|d| (d.path.clone(), d.hash.clone())))
 }
 
-/// `/openapi/v3/<path>`, for ever under its hash; another hash leads to the present one.
+/// Serves `/openapi/v3/<path>`. With the current hash the response is immutable. An outdated hash redirects to the
+/// current one.
 pub(super) fn v3(shared: &ServerState, head: &Head, path: &str) -> Result<Response<ReplyBody>, ApiError> {
     let documents = documents(shared);
     let document = documents.iter().find(|d| d.path == path).ok_or_else(ApiError::no_such_path)?;
@@ -51,14 +53,15 @@ pub(super) fn v3(shared: &ServerState, head: &Head, path: &str) -> Result<Respon
     Ok(response)
 }
 
-/// As RFC 9110 writes times: for ever, as far as caches go.
+/// Returns the RFC 9110 date one year from now, which caches treat as never expiring.
 fn in_a_year(now: Timestamp) -> String {
     let now = now.to_zoned(TimeZone::UTC);
     let then = now.checked_add(1.year()).unwrap_or(now);
     then.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string()
 }
 
-/// `/openapi/v2`, in JSON or in the protobuf of older clients; the one document that is large enough to be kept compressed.
+/// Serves `/openapi/v2` as JSON, or as protobuf for older clients. This is the only document large enough to be cached
+/// compressed.
 pub(super) fn v2(served: &Served, head: &Head) -> Result<Response<ReplyBody>, ApiError> {
     let document = served.v2.document.get_or_init(|| {
         let kinds: Vec<_> = served.catalog.kinds().map(openapi::Resource::from).collect();
@@ -78,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_year_from_now_is_written_for_caches() {
+    fn formats_expiry_one_year_ahead() {
         let check = |now: &str, expect: &str| assert_eq!(in_a_year(now.parse().unwrap()), expect);
         check("2026-12-18T23:00:00Z", "Sat, 18 Dec 2027 23:00:00 GMT");
         check("2028-02-29T01:02:03Z", "Wed, 28 Feb 2029 01:02:03 GMT");

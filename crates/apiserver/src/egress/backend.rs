@@ -1,8 +1,8 @@
-//! Who answers a proxied request: the pod or node that is named, or one of a Service's pods. Main item: [`find`].
+//! Selects the backend of a proxied request: the named pod or node, or one of a Service's pods.
 //!
-//! A Service's endpoints count only where they are pods of its namespace, at an address that the pod says is its own: else whoever may
-//! write endpoints could have the API server call any address for him. Servers that an administrator named may be elsewhere, too
-//! ([`of_port`]): they prove who they are by a certificate.
+//! A Service endpoint is used only if it is a pod in the same namespace and the address is one of that pod's. Otherwise
+//! anyone who can write endpoints could make the API server call any address. Servers that an administrator configured
+//! may also be external ([`of_port`]), because they authenticate with a certificate.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -35,12 +35,12 @@ pub(crate) struct Backend {
     pub(crate) place: Place,
     pub(crate) ip: IpAddr,
     pub(crate) port: u16,
-    /// It is to be asked over TLS.
+    /// Whether to connect with TLS.
     pub(crate) tls: bool,
 }
 
 impl Backend {
-    /// Address and port as a URL writes them.
+    /// Returns `address:port` as written in a URL.
     pub(crate) fn authority(&self) -> String {
         std::net::SocketAddr::new(self.ip, self.port).to_string()
     }
@@ -68,7 +68,7 @@ impl<'a> Named<'a> {
     }
 }
 
-/// Finds who is to answer.
+/// Finds the backend for a proxy request.
 pub(crate) async fn find(shared: &Arc<ServerState>, target: &Target) -> Result<Backend, ApiError> {
     let view = shared.storage.read(Freshness::Linearizable).await?;
     let id = target.name.as_str();
@@ -81,16 +81,16 @@ pub(crate) async fn find(shared: &Arc<ServerState>, target: &Target) -> Result<B
     }
 }
 
-/// Who answers behind a port of a Service.
+/// The backend of a Service port.
 #[derive(Debug)]
 pub(crate) enum Server {
-    /// One of its pods.
+    /// One of the Service's pods.
     Pod(Box<Backend>),
-    /// Somebody at this name or address, and port, who is no pod.
+    /// An external host and port.
     Elsewhere(String, u16),
 }
 
-/// Who answers this server behind a port of a Service.
+/// Finds the backend of a Service port, for the API server's own requests.
 pub(crate) async fn of_port(shared: &ServerState, namespace: &str, name: &str, port: u16) -> Result<Server, ApiError> {
     let view = shared.storage.read(Freshness::Any).await?;
     let service = get(&view, &SERVICE, namespace, name).ok_or_else(|| ApiError::not_found(&SERVICE, name))?;
@@ -106,7 +106,7 @@ pub(crate) async fn of_port(shared: &ServerState, namespace: &str, name: &str, p
     }
 }
 
-/// Ready endpoints that somebody wrote for a Service without pods.
+/// Returns the ready endpoints that do not reference a pod.
 fn elsewhere(slices: &[Value], port: &str) -> Vec<(IpAddr, u16)> {
     let ready = slices.iter().flat_map(|slice| endpoints(slice, port));
     let foreign = ready.filter(|(endpoint, _)| endpoint.get("targetRef").is_none());
@@ -130,7 +130,7 @@ fn of_pod(view: &View, namespace: &str, named: Named<'_>) -> Result<Backend, Api
     Ok(backend(&pod, ip, port, named.tls))
 }
 
-/// A port of a node: of no pod, and without a number what the node itself answers, which needs no TLS of its own.
+/// Returns a port of a node. The default is the kubelet API, which needs no additional TLS.
 fn of_node(view: &View, named: Named<'_>) -> Result<Backend, ApiError> {
     let node = get(view, &NODE, "", named.name).ok_or_else(|| ApiError::not_found(&NODE, named.name))?;
     port_of_node(&node, named)
@@ -147,7 +147,7 @@ fn port_of_node(node: &Value, named: Named<'_>) -> Result<Backend, ApiError> {
     Ok(Backend { place, ip, port: if is_own { 0 } else { port }, tls: named.tls && !is_own })
 }
 
-/// The port named by its number, else the first that a container has, else that of the scheme.
+/// Returns the given port number, or else the first container port, or else the scheme's default.
 fn pod_port(pod: &Value, named: Named<'_>) -> Result<u16, ApiError> {
     let first =
         || items(pod, "/spec/containers").iter().find_map(|one| one.pointer("/ports/0/containerPort")?.as_u64());
@@ -184,7 +184,7 @@ fn of_service(view: &View, namespace: &str, id: &str, named: Named<'_>) -> Resul
     found.into_iter().next().ok_or_else(|| none(id))
 }
 
-/// Name of the port that is meant.
+/// Returns the name of the requested Service port.
 fn service_port(service: &Value, named: Named<'_>) -> Result<String, ApiError> {
     let Ok(number) = named.port.parse::<i64>() else { return Ok(named.port.to_owned()) };
     let mut ports = items(service, "/spec/ports").iter();
@@ -193,7 +193,7 @@ fn service_port(service: &Value, named: Named<'_>) -> Result<String, ApiError> {
     port.map(|port| text(port, "/name").to_owned()).ok_or_else(missing)
 }
 
-/// An endpoint that is ready, and a pod of the namespace.
+/// A ready endpoint that is a pod in the Service's namespace.
 #[derive(Debug, PartialEq, Eq)]
 struct Candidate<'a> {
     pod: &'a str,
@@ -214,7 +214,7 @@ fn candidates<'a>(slices: &'a [Value], namespace: &str, port: &str) -> Vec<Candi
     found.collect()
 }
 
-/// The ready endpoints of a slice, with the number of this port.
+/// Returns the ready endpoints of a slice, each with the number of the named port.
 fn endpoints<'a>(slice: &'a Value, port: &str) -> impl Iterator<Item = (&'a Value, u16)> + use<'a> {
     let numbered = items(slice, "/ports").iter().find(|one| text(one, "/name") == port);
     let number = numbered.and_then(|one| one.get("port")?.as_u64()).and_then(|port| u16::try_from(port).ok());
@@ -231,7 +231,7 @@ fn backend(pod: &Value, ip: IpAddr, port: u16, tls: bool) -> Backend {
     Backend { place: Place { address: ip.to_string(), ..kubelet::whole(pod) }, ip, port, tls }
 }
 
-/// Nothing of the machine itself, of its links, or of many at once.
+/// Rejects unspecified, loopback, link-local, multicast and broadcast addresses.
 fn may_be_asked(ip: &IpAddr) -> bool {
     let broadcast = matches!(ip, IpAddr::V4(four) if four.is_broadcast());
     !(ip.is_unspecified() || ip.is_multicast() || broadcast || api::address::special(*ip).is_some())
@@ -248,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_tell_scheme_and_port() {
+    fn parses_scheme_name_and_port() {
         let check = |id: &str, expect: Option<(bool, &str, &str)>| {
             assert_eq!(Named::of(id), expect.map(|(tls, name, port)| Named { tls, name, port }), "{id}");
         };
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pods_port_is_named_or_the_first_it_has() {
+    fn pod_port_defaults_to_first_container_port() {
         let check = |id: &str, ports: Value, expect: Result<u16, &str>| {
             let pod = json!({ "spec": { "containers": [{}, { "ports": ports }] } });
             let found = pod_port(&pod, Named::of(id).expect("a name"));
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_answers_itself_unless_another_port_is_named() {
+    fn node_port_defaults_to_kubelet_api() {
         let node = |status: Value| json!({ "metadata": { "name": "n" }, "status": status });
         let addresses =
             json!([{ "type": "Hostname", "address": "n" }, { "type": "InternalIP", "address": "10.0.0.1" }]);
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_services_port_is_meant_by_name_or_number() {
+    fn resolves_service_port_by_name_or_number() {
         let service = json!({ "spec": { "ports": [{ "name": "web", "port": 80 }, { "port": 81 }] } });
         let check = |id: &str, expect: Result<&str, &str>| {
             let found = service_port(&service, Named::of(id).expect("a name"));
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn only_ready_pods_of_the_namespace_answer() {
+    fn only_ready_pods_in_namespace_are_candidates() {
         let pod = |name: &str, namespace: &str, ready: Value| {
             json!({ "addresses": ["10.42.0.5"], "conditions": { "ready": ready },
                 "targetRef": { "kind": "Pod", "name": name, "namespace": namespace } })
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_that_are_no_pods_are_asked_where_they_are() {
+    fn finds_external_endpoints() {
         let endpoints = json!([
             { "addresses": ["192.0.2.7"], "conditions": {} },
             { "addresses": ["192.0.2.8"], "conditions": { "ready": false } },
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machines_own_addresses_are_not_asked() {
+    fn rejects_local_addresses() {
         for (address, may) in [
             ("10.42.0.5", true),
             ("fd00::5", true),

@@ -9,16 +9,16 @@ use tokio_rustls::TlsConnector;
 use super::backend::{self, Backend, Server};
 use crate::{node_client::kubelet::Duplex, state::ServerState, status::ApiError};
 
-/// How long a server that is no pod may take to answer at all: Go's own number.
+/// Connect timeout for a backend that is not a pod, as in Go.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a pod may take to agree on TLS: Go's own number.
+/// Timeout for the TLS handshake with a pod, as in Go.
 const TLS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A connection to a port of a Service: to one of its pods, wherever that runs, or to who is named instead of pods.
+/// Connects to a Service port, through one of its pods on any node or through an external endpoint.
 ///
 /// # Errors
-/// Where there is none that is ready, or it cannot be reached.
+/// Fails if there is no ready endpoint or it is unreachable.
 pub(crate) async fn service(
     shared: &ServerState,
     namespace: &str,
@@ -48,7 +48,7 @@ pub(crate) async fn connect(shared: &ServerState, backend: &Backend) -> Result<B
     Ok(Box::new(agreed.map_err(|error| unreachable(format!("tls: {error}")))?))
 }
 
-/// 503: the pod could not be asked.
+/// Returns the 503 error for an unreachable backend.
 pub(crate) fn unreachable(why: impl std::fmt::Display) -> ApiError {
     Status::service_unavailable(format!("error trying to reach service: {why}")).into()
 }

@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn accepts_and_rejects_what_go_does() {
+    fn verifies_certificates_like_go() {
         const NAME: &str = "own.default.svc";
         let expire = |params: &mut CertificateParams| params.not_after = rcgen::date_time_ymd(2020, 1, 1);
         let plain = |params: &mut CertificateParams| params.is_ca = IsCa::NoCa;

@@ -1,5 +1,6 @@
-//! Who is it? Client certificate, bearer token, or nobody; then whom it wants to act as.
-//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/authentication/>.
+//! Authenticates a request by client certificate, by bearer token or as anonymous, then applies impersonation.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/authentication/>.
 
 mod anonymous;
 mod client_certificate;
@@ -60,10 +61,10 @@ pub(super) async fn user(shared: &Arc<ServerState>, session: &Session, head: &He
     Err(ApiError::unauthorized())
 }
 
-/// A token, in whichever way the client shows it.
+/// Returns the bearer token from the `Authorization` header or the WebSocket subprotocols.
 ///
 /// # Errors
-/// 401 for one that is not written as such.
+/// 401 if the token is malformed.
 fn bearer(head: &Head) -> Result<Option<Cow<'_, str>>, ApiError> {
     match in_header(head) {
         Some(token) => Ok(Some(token.into())),
@@ -78,8 +79,8 @@ fn in_header(head: &Head) -> Option<&str> {
     (scheme.eq_ignore_ascii_case("bearer") && !token.is_empty()).then_some(token)
 }
 
-/// Browsers can set no header of a WebSocket, so they name the token among its protocols: once, and beside another one, which is
-/// what is spoken.
+/// Browsers cannot set headers on a WebSocket, so they pass the token as a subprotocol. It must appear once, together
+/// with the real subprotocol.
 fn in_protocols(headers: &HeaderMap) -> Result<Option<String>, ApiError> {
     let all = headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|value| value.to_str().ok());
     let named = all.flat_map(|value| value.split(',')).map(str::trim);
@@ -99,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_websocket_names_its_token_among_its_protocols() {
+    fn reads_token_from_websocket_subprotocols() {
         let check = |protocols: &str, expect: Result<Option<&str>, ()>| {
             let mut headers = HeaderMap::new();
             headers.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_str(protocols).unwrap());

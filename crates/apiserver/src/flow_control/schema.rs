@@ -1,4 +1,4 @@
-//! Which requests a schema is about, read once. Main type: [`Schema`].
+//! Parsed FlowSchemas, and matching requests against them.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -13,7 +13,7 @@ use api::{
 use auth::Attributes;
 use serde_json::Value;
 
-/// What makes a flow.
+/// How requests are divided into flows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Distinguisher {
     None,
@@ -21,7 +21,7 @@ enum Distinguisher {
     Namespace,
 }
 
-/// See the file's head.
+/// A parsed FlowSchema.
 #[derive(Debug)]
 pub(super) struct Schema {
     pub(super) name: String,
@@ -84,12 +84,12 @@ impl Schema {
         }
     }
 
-    /// Whether a request is one of its.
+    /// Returns whether the schema matches the request.
     pub(super) fn takes(&self, asked: &Attributes<'_>) -> bool {
         self.rules.iter().any(|rule| rule.takes(asked))
     }
 
-    /// A number for the flow that a request is part of.
+    /// Returns a hash that identifies the request's flow.
     pub(super) fn flow(&self, asked: &Attributes<'_>) -> u64 {
         let of = match self.by {
             Distinguisher::None => "",
@@ -188,15 +188,15 @@ mod tests {
 
     use super::*;
 
-    /// The first of the usual schemas that takes a request.
+    /// Returns the first default schema that matches the request.
     fn schema(asked: &Attributes<'_>) -> String {
         let mut all: Vec<Schema> = defaults::schemas().map(|one| Schema::read(&one)).collect();
         all.sort_by_key(|one| one.precedence);
-        all.iter().find(|one| one.takes(asked)).expect("the last takes all").name.clone()
+        all.iter().find(|one| one.takes(asked)).expect("the last schema matches every request").name.clone()
     }
 
     #[test]
-    fn requests_go_where_the_usual_schemas_send_them() {
+    fn default_schemas_classify_requests() {
         let check = |user: &str, groups: &[&str], verb: &str, resource: &str, expect: &str| {
             let user = User::new(user, groups);
             assert_eq!(schema(&Attributes::resource(&user, verb, "", resource, "a", "")), expect, "{user:?}");

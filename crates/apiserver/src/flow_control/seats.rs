@@ -1,4 +1,4 @@
-//! The places of a server, shared by priority levels. Main type: [`Places`].
+//! A server's seats, shared between priority levels.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -13,57 +13,56 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::oneshot;
 
-/// See the file's head.
+/// A fixed number of seats, and the priority levels that share them.
 #[derive(Debug)]
 pub(super) struct Places {
     total: usize,
     levels: Mutex<HashMap<Arc<str>, Level>>,
 }
 
-/// A place that is taken, until it is dropped.
+/// An occupied seat. Dropping it frees the seat.
 #[derive(Debug)]
 pub(crate) struct Place {
-    /// Where it belongs; nothing once it was given back.
+    /// The pool and level of the seat, or `None` after it has been returned.
     of: Option<(Arc<Places>, Arc<str>)>,
 }
 
-/// What comes of asking for a place.
+/// The result of requesting a seat.
 #[derive(Debug)]
 pub(super) enum Turn {
-    /// It is there.
+    /// A seat was free.
     Now(Place),
-    /// It comes.
+    /// The request is queued.
     Later(oneshot::Receiver<Place>),
 }
 
 #[derive(Debug, Default)]
 struct Level {
-    /// Nobody waits here.
+    /// Requests at an exempt level never wait.
     exempt: bool,
-    /// Its own places.
+    /// The level's nominal number of seats.
     nominal: usize,
-    /// Those of them that others may have.
+    /// The number of nominal seats that other levels may borrow.
     lendable: usize,
-    /// Most that it may have of others.
+    /// The maximum number of seats that this level may borrow.
     borrows: usize,
-    /// Queues that a flow may use.
+    /// The number of queues that one flow may use.
     hand: usize,
-    /// Most that wait in one.
+    /// The maximum length of a queue.
     length: usize,
     queues: Vec<VecDeque<oneshot::Sender<Place>>>,
     waiting: usize,
     running: usize,
-    /// The queue whose turn it is.
+    /// The next queue to serve.
     next: usize,
 }
 
 impl Places {
-    /// So many in all.
     pub(super) fn new(total: usize) -> Arc<Self> {
         Arc::new(Self { total, levels: Mutex::default() })
     }
 
-    /// Goes by these priority levels. Who runs or waits goes on, in a level of the same name.
+    /// Applies new priority levels. Running and queued requests carry over to the level with the same name.
     pub(super) fn set(self: &Arc<Self>, levels: &[Value]) {
         let shares = |level: &Value| {
             let of = if text(level, "/spec/type") == "Exempt" { "exempt" } else { "limited" };
@@ -95,7 +94,7 @@ impl Places {
                 length: queuing("queueLengthLimit"),
                 ..old
             };
-            // Those in queues that are no more wait in the ones that stay.
+            // Move waiters from removed queues to a remaining one.
             let queues = queuing("queues");
             let moved: Vec<_> = new.queues.drain(queues.min(new.queues.len())..).flatten().collect();
             new.queues.resize_with(queues, VecDeque::new);
@@ -109,12 +108,12 @@ impl Places {
         self.serve();
     }
 
-    /// How many are taken.
+    /// Returns the number of occupied seats.
     pub(super) fn running(&self) -> usize {
         self.levels.lock().values().map(|level| level.running).sum()
     }
 
-    /// Asks for a place of a level; it comes at once or when it is its turn. `None`: there is no room to wait in.
+    /// Requests a seat at `level`. Returns `None` if the request would have to wait and its queue is full.
     pub(super) fn ask(self: &Arc<Self>, level: &str, flow: u64) -> Option<Turn> {
         let mut levels = self.levels.lock();
         let known = levels.get_key_value(level).or_else(|| levels.get_key_value(CATCH_ALL));
@@ -127,7 +126,7 @@ impl Places {
         }
         let (give, take) = oneshot::channel();
         let queue = shortest(&level.queues, level.hand, flow)?;
-        // Who gave up waiting leaves its room to others.
+        // Drop waiters that have given up.
         if level.queues[queue].len() >= level.length {
             let before = level.queues[queue].len();
             level.queues[queue].retain(|one| !one.is_closed());
@@ -141,7 +140,7 @@ impl Places {
         Some(Turn::Later(take))
     }
 
-    /// Gives free places to those who wait.
+    /// Assigns free seats to queued requests.
     fn serve(self: &Arc<Self>) {
         let mut unwanted = Vec::new();
         let mut levels = self.levels.lock();
@@ -163,7 +162,7 @@ impl Places {
 }
 
 impl Level {
-    /// The first of the queue whose turn it is.
+    /// Pops the next waiter, visiting the queues round-robin.
     fn take(&mut self) -> Option<oneshot::Sender<Place>> {
         let count = self.queues.len();
         for turn in 0..count {
@@ -178,7 +177,7 @@ impl Level {
     }
 }
 
-/// Whether a level may run one more: in a place of its own, or in one that others lend.
+/// Returns whether a level can run another request, in a nominal seat or a borrowed one.
 fn is_free(levels: &HashMap<Arc<str>, Level>, name: &str) -> bool {
     let Some(own) = levels.get(name) else { return true };
     if own.running < own.nominal {
@@ -191,14 +190,14 @@ fn is_free(levels: &HashMap<Arc<str>, Level>, name: &str) -> bool {
     own.running - own.nominal < own.borrows && lent < lendable
 }
 
-/// The shortest of the queues that a flow is dealt, each at most once.
+/// Deals the flow a hand of distinct queues and returns the shortest.
 fn shortest<T>(queues: &[VecDeque<T>], hand: usize, flow: u64) -> Option<usize> {
     let (mut left, mut dealt) = (flow, Vec::with_capacity(hand));
     for turn in 0..hand.min(queues.len()) {
         let rest = (queues.len() - turn) as u64;
         let mut card = usize::try_from(left % rest).unwrap_or_default();
         left /= rest;
-        // The cards that are dealt are not in the deck any more.
+        // Skip the cards that have already been dealt.
         dealt.iter().for_each(|other| card += usize::from(card >= *other));
         let at = dealt.partition_point(|other| *other < card);
         dealt.insert(at, card);
@@ -227,7 +226,7 @@ mod tests {
 
     use super::*;
 
-    /// Two levels with these shares, which wait in so many queues of two.
+    /// Builds levels with the given shares. Each has `queues` queues of length two.
     fn places(total: usize, levels: &[(&str, i64, i64)], queues: usize) -> Arc<Places> {
         let places = Places::new(total);
         let level = |(name, shares, lends): &(&str, i64, i64)| {
@@ -250,33 +249,33 @@ mod tests {
     }
 
     #[test]
-    fn who_finds_no_place_waits_until_one_is_free_or_there_is_no_room() {
+    fn queues_until_seat_is_free_and_rejects_when_full() {
         let places = places(1, &[("a", 1, 0)], 1);
         let mut first = places.ask("a", 0).expect("free");
-        let first = first.try_recv().expect("at once");
-        let mut second = places.ask("a", 0).expect("it waits");
-        let gone = places.ask("a", 0).expect("it waits");
-        assert!(places.ask("a", 0).is_none(), "there is no room");
+        let first = first.try_recv().expect("a seat is free");
+        let mut second = places.ask("a", 0).expect("request is queued");
+        let gone = places.ask("a", 0).expect("request is queued");
+        assert!(places.ask("a", 0).is_none(), "the queue is full");
         drop(gone);
-        let mut third = places.ask("a", 0).expect("the room of one who gave up");
+        let mut third = places.ask("a", 0).expect("a cancelled request frees its queue slot");
         assert!(second.try_recv().is_err());
         drop(first);
-        let second = second.try_recv().expect("its turn");
+        let second = second.try_recv().expect("request gets a seat");
         assert!(third.try_recv().is_err());
         drop(second);
-        drop(third.try_recv().expect("its turn"));
+        drop(third.try_recv().expect("request gets a seat"));
         assert_eq!(places.running(), 0);
     }
 
     #[test]
-    fn a_flood_leaves_other_levels_their_places_and_other_flows_their_turn() {
+    fn flood_does_not_starve_other_levels_or_flows() {
         let places = places(4, &[("flood", 1, 0), ("quiet", 1, 50)], 8);
         let running: Vec<_> =
-            (0..3).map(|_| places.ask("flood", 1).unwrap().try_recv().expect("two own, one lent")).collect();
+            (0..3).map(|_| places.ask("flood", 1).unwrap().try_recv().expect("two nominal seats and one borrowed")).collect();
         let mut waiting: Vec<_> = (0..4).map(|_| places.ask("flood", 1).expect("room")).collect();
         assert!(places.ask("flood", 1).is_none(), "its queues are full");
-        let mut other = places.ask("flood", 7).expect("another flow has others");
-        let own: Vec<_> = (0..2).map(|_| places.ask("quiet", 2).unwrap().try_recv().expect("its own")).collect();
+        let mut other = places.ask("flood", 7).expect("another flow has other queues");
+        let own: Vec<_> = (0..2).map(|_| places.ask("quiet", 2).unwrap().try_recv().expect("a nominal seat")).collect();
         drop(running);
         let served = waiting.iter_mut().filter_map(|one| one.try_recv().ok()).collect::<Vec<_>>();
         let other = other.try_recv();
@@ -285,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flow_is_dealt_different_queues() {
+    fn deals_distinct_queues_to_flow() {
         let queues: Vec<VecDeque<()>> = (0..8).map(|_| VecDeque::new()).collect();
         let mut full = queues.clone();
         for flow in [0, 1, 77, u64::MAX] {

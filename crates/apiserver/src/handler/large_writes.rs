@@ -1,6 +1,7 @@
-//! Keeps large writes off the threads that serve other requests and Raft. Main function: [`answer`].
+//! Keeps large writes off the threads that serve other requests and Raft.
 //!
-//! The cost of a write is linear in the size of its body and of the stored object, which is still seconds at the limits.
+//! The cost of a write is linear in the size of its body and of the stored object, which is still seconds at the
+//! limits.
 
 use std::{
     future::{Future, poll_fn},
@@ -32,7 +33,7 @@ const LARGE_BYTES: usize = 64 << 10;
 static COMPUTING: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, NonZero::get)));
 
-/// Handles an authorized request, like [`pipeline::answer`].
+/// Passes an authorized request to the pipeline, off the serving threads if it is a large write.
 pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     if is_large(shared, &request).await {
         return Box::pin(off_thread(pipeline::answer(shared, request))).await;

@@ -1,13 +1,14 @@
-//! Content negotiation: which media type the client wants its answer in.
-//! Spec: <https://kubernetes.io/docs/reference/using-api/api-concepts/#alternate-representations-of-resources>.
-//! Tables are not offered in protobuf, as upstream has it: clients that ask for one list JSON next.
+//! Content negotiation. See
+//! <https://kubernetes.io/docs/reference/using-api/api-concepts/#alternate-representations-of-resources>.
+//!
+//! As upstream, Tables are not available in protobuf. Clients that request one also accept JSON.
 
 use api::protobuf;
 
-/// Entries of an `Accept` header that are looked at; clients send at most five.
+/// Maximum number of `Accept` entries to parse. Clients send at most five.
 const MAX_ENTRIES: usize = 32;
 
-/// How an answer is written.
+/// The encoding of a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Encoding {
     /// `application/json`.
@@ -30,7 +31,7 @@ impl Encoding {
         }
     }
 
-    /// The `Content-Type` of a watch; `None` where there is no way to tell one event from the next.
+    /// Returns the `Content-Type` of a watch, or `None` if the encoding cannot delimit events.
     #[must_use]
     pub fn stream_media_type(self) -> Option<&'static str> {
         match self {
@@ -41,7 +42,7 @@ impl Encoding {
     }
 }
 
-/// Which view of an object the client wants.
+/// The representation of an object that the client requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Shape {
     /// The object itself.
@@ -53,19 +54,19 @@ pub enum Shape {
     Partial,
 }
 
-/// The negotiated answer.
+/// The negotiated response format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Format {
-    /// How it is written.
+    /// The encoding.
     pub encoding: Encoding,
-    /// What is written.
+    /// The representation.
     pub shape: Shape,
 }
 
 /// One acceptable media range.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Range<'a> {
-    /// `application/json`, `*/*`; lower case.
+    /// The media type in lower case, such as `application/json` or `*/*`.
     pub media: String,
     /// Parameters except `q`.
     pub parameters: Vec<(&'a str, &'a str)>,
@@ -73,13 +74,13 @@ pub struct Range<'a> {
 }
 
 impl Range<'_> {
-    /// A parameter's value.
+    /// Returns the value of a parameter.
     #[must_use]
     pub fn parameter(&self, name: &str) -> Option<&str> {
         self.parameters.iter().find(|(k, _)| *k == name).map(|(_, v)| *v)
     }
 
-    /// The encoding we have for it.
+    /// Returns the supported encoding that matches this range.
     #[must_use]
     pub fn encoding(&self) -> Option<Encoding> {
         match self.media.as_str() {
@@ -90,7 +91,7 @@ impl Range<'_> {
         }
     }
 
-    /// How little it says: `*/*` is asked after `application/*`, and that after what is named.
+    /// Returns the number of wildcards. More specific ranges take precedence.
     fn wildcards(&self) -> usize {
         self.media.matches('*').count()
     }
@@ -113,7 +114,7 @@ impl Range<'_> {
     }
 }
 
-/// Media ranges of a header, best first.
+/// Parses the media ranges of a header, preferred first.
 #[must_use]
 pub fn ranges(header: &str) -> Vec<Range<'_>> {
     let mut ranges: Vec<_> = header.split(',').take(MAX_ENTRIES).filter_map(range).collect();
@@ -135,11 +136,11 @@ fn range(entry: &str) -> Option<Range<'_>> {
     (quality > 0.0).then_some(Range { media, parameters, quality })
 }
 
-/// Chooses the format of an object's answer; no header means JSON. `tables`: there are Tables of it; `protobuf`: there are
-/// messages of it.
+/// Chooses the response format for an object. No header means JSON. `tables` and `protobuf` say whether the kind
+/// supports them.
 ///
 /// # Errors
-/// `None` where nothing asked for can be had: 406.
+/// Returns `None` if no acceptable format is available (406).
 #[must_use]
 pub fn negotiate(header: Option<&str>, tables: bool, protobuf: bool) -> Option<Format> {
     match header.map(str::trim) {
@@ -152,7 +153,7 @@ pub fn negotiate(header: Option<&str>, tables: bool, protobuf: bool) -> Option<F
     }
 }
 
-/// Chooses how a Status or a document of discovery is written, of which there are no other views; JSON where nothing fits.
+/// Chooses the encoding of a Status or discovery document, which have only one representation. Falls back to JSON.
 #[must_use]
 pub fn whole(header: Option<&str>) -> Encoding {
     let ranges = ranges(header.unwrap_or_default());
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn takes_the_best_format_it_has() {
+    fn picks_best_supported_format() {
         use {Encoding::*, Shape::*};
         check("", Some((Json, Whole)));
         check("*/*", Some((Json, Whole)));
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_is_written_as_the_client_reads_objects() {
+    fn status_uses_clients_object_encoding() {
         let check = |header: &str, expect| assert_eq!(whole(Some(header)), expect, "{header}");
         check("", Encoding::Json);
         check("text/html", Encoding::Json);

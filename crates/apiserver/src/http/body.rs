@@ -1,4 +1,4 @@
-//! Bodies: what an answer sends, and how a request's is read within bounds.
+//! Response bodies, and reading request bodies with size and time limits.
 
 use std::{
     io,
@@ -14,20 +14,20 @@ use futures::{StreamExt, stream::BoxStream};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, SizeHint};
 
-/// Largest request body, as upstream: what etcd took, doubled, plus head-room for base64.
+/// Maximum request body size, as upstream: twice etcd's limit, which leaves room for base64.
 pub const MAX_BODY_BYTES: usize = 3 << 20;
 
-/// Bytes of a refused body that are taken in and forgotten, so that its client gets to read why: over HTTP/2 it would see its stream reset
-/// instead. Several times what any honest client has left to send when it is told.
+/// Maximum number of bytes of a rejected body to discard. Without this, an HTTP/2 client would see a stream reset
+/// instead of the error. It is several times what a well-behaved client still sends after the response.
 const FORGOTTEN_BYTES_MAX: usize = 64 << 20;
 
-/// An answer's body.
+/// A response body.
 pub enum ReplyBody {
-    /// Known bytes, sent at once.
+    /// A complete body.
     Full(Bytes),
-    /// Chunks as they are made (lists, watches). Each is flushed on its own.
+    /// A streamed body, for lists and watches. Each chunk is flushed separately.
     Stream(BoxStream<'static, Bytes>),
-    /// What somebody else says, who may break off: then the client's connection breaks too.
+    /// A proxied body. If the backend fails, the client's connection is aborted too.
     Relayed(BoxStream<'static, io::Result<Bytes>>),
 }
 
@@ -72,7 +72,7 @@ impl Body for ReplyBody {
     }
 }
 
-/// Why a request's body was not read.
+/// An error reading a request body.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
     /// More than [`MAX_BODY_BYTES`]: 413.
@@ -81,12 +81,13 @@ pub enum BodyError {
     /// The client was too slow: 408.
     #[error("the body did not arrive within {0:?}")]
     Slow(Duration),
-    /// The connection broke.
-    #[error("the body broke off: {0}")]
+    /// The connection failed.
+    #[error("the body was interrupted: {0}")]
     Broken(String),
 }
 
-/// Reads a whole body, at most [`MAX_BODY_BYTES`] in at most `timeout`. What comes after that of a larger one is read by the way.
+/// Reads a whole body of at most [`MAX_BODY_BYTES`] within `timeout`. The rest of a larger body is discarded in the
+/// background.
 ///
 /// # Errors
 /// See [`BodyError`].
@@ -108,7 +109,7 @@ where
     read
 }
 
-/// Takes in what a refused client is still sending, up to `most` bytes, so that it gets to read why, on a connection that lasts.
+/// Discards up to `limit` bytes of a rejected body, so that the client can read the error and reuse the connection.
 pub async fn forget<B>(mut body: B, most: usize)
 where
     B: Body<Data = Bytes> + Unpin,
@@ -120,7 +121,7 @@ where
     }
 }
 
-/// Joins the frames; a body of one frame is not copied.
+/// Concatenates the frames. A single-frame body is not copied.
 async fn collect<B>(body: &mut B) -> Result<Bytes, BodyError>
 where
     B: Body<Data = Bytes> + Unpin,
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn joins_what_fits_and_refuses_what_does_not() {
+    async fn joins_frames_and_rejects_oversized_body() {
         check(&[], Ok(0)).await;
         check(&[5], Ok(5)).await;
         check(&[5, 0, 7], Ok(12)).await;
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn gives_up_on_a_slow_client() {
+    async fn times_out_on_slow_client() {
         let body = ReplyBody::Stream(futures::stream::pending().boxed());
         let timeout = Duration::from_secs(3);
         assert_eq!(read(body, timeout).await, Err(BodyError::Slow(timeout)));

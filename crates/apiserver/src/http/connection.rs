@@ -1,5 +1,5 @@
-//! One client connection: TLS handshake, then HTTP/1.1 or HTTP/2 until either side ends it.
-//! A panic while answering a request becomes the handler's `on_panic` answer; the connection lives on.
+//! Serves one client connection: the TLS handshake, then HTTP/1.1 or HTTP/2 until either side closes it. If a handler
+//! panics, the client gets the `on_panic` response and the connection stays open.
 
 use std::{convert::Infallible, net::SocketAddr, panic::AssertUnwindSafe, sync::Arc, task::Poll, time::Duration};
 
@@ -25,80 +25,81 @@ use super::{
     gather::{Gather, drive},
 };
 
-/// Requests one HTTP/2 connection may have open; client-go multiplexes every watch over one connection.
+/// Maximum concurrent streams per HTTP/2 connection. client-go multiplexes all watches over one connection.
 const MAX_STREAMS: u32 = 1000;
 
-/// HTTP/2 pings of a quiet connection, so that a client gone without a word is noticed.
+/// Interval of HTTP/2 pings on an idle connection, to detect dead clients.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
-/// HTTP/2 receive window of a stream: small, since request bodies are.
+/// HTTP/2 receive window of a stream. It is small because request bodies are small.
 const STREAM_WINDOW: u32 = 256 << 10;
 
 /// HTTP/2 receive window of a connection.
 const CONNECTION_WINDOW: u32 = 4 << 20;
 
-/// Bytes of one answer kept ready for a slow HTTP/2 client.
+/// Bytes of one response to buffer for a slow HTTP/2 client.
 const SEND_BUFFER: usize = 128 << 10;
 
-/// How long an HTTP/1.1 connection may rest before a server that ends closes it.
+/// At shutdown, how long an HTTP/1.1 connection may stay idle before it is closed.
 const REST: Duration = Duration::from_secs(1);
 
-/// How long a client that was accepted may take until its first request, once the server ends.
+/// At shutdown, how long an accepted client has to send its first request.
 const FIRST_REQUEST: Duration = Duration::from_secs(2);
 
-/// Turns until [`drive`] has sent what a connection wrote: in the first one it gathers.
+/// Number of polls until [`drive`] has sent what a connection wrote. The first poll only collects writes.
 const TURNS_TO_SEND: usize = 2;
 
-/// Bytes of request head, as Go's `net/http` allows.
+/// Maximum size of the request headers, as in Go's `net/http`.
 const MAX_HEAD_BYTES: usize = 1 << 20;
 
-/// What is known of the other end before its first request.
+/// What is known about the client before its first request.
 #[derive(Clone, Debug, Default)]
 pub struct Peer {
-    /// Where it connected from, if by TCP.
+    /// The remote address, for a TCP connection.
     pub address: Option<SocketAddr>,
-    /// The client certificate the handshake has verified, leaf first.
+    /// The client certificate chain verified in the handshake, leaf first.
     pub certificates: Vec<CertificateDer<'static>>,
 }
 
-/// Answers requests.
+/// Handles requests.
 pub trait Handler: Send + Sync + 'static {
-    /// What it remembers of a connection, made once after the handshake.
+    /// Per-connection state, created after the handshake.
     type Session: Send + Sync + 'static;
 
-    /// Meets a new connection.
+    /// Creates the state for a new connection.
     fn connected(&self, peer: Peer) -> Self::Session;
 
-    /// Answers one request.
+    /// Handles one request.
     fn answer(
         self: Arc<Self>,
         session: Arc<Self::Session>,
         request: Request<Incoming>,
     ) -> BoxFuture<'static, Response<ReplyBody>>;
 
-    /// The answer where `answer` panicked.
+    /// Returns the response to send if `handle` panicked.
     fn on_panic(&self) -> Response<ReplyBody>;
 }
 
-/// How long a connection may take over its steps.
+/// Connection timeouts.
 #[derive(Clone, Copy, Debug)]
 pub struct Timeouts {
-    /// TLS handshake.
+    /// Timeout for the TLS handshake.
     pub handshake: Duration,
-    /// A request's head; the first one's counts from the handshake.
+    /// Timeout for request headers. For the first request, it starts after the handshake.
     pub header: Duration,
 }
 
-/// How a connection learns that its server ends.
+/// Coordinates graceful shutdown with a connection.
 #[derive(Debug)]
 pub struct End {
-    /// Ends it after the requests in flight.
+    /// Closes the connection after its in-flight requests.
     pub stop: CancellationToken,
-    /// Held until the client was told.
+    /// Held until the client has been notified of the shutdown.
     pub untold: TaskTrackerToken,
 }
 
-/// Serves one connection until it ends. Whoever was accepted has his first request answered, whatever comes.
+/// Serves a connection until it closes. An accepted client always gets a response to its first request, even during
+/// shutdown.
 pub async fn serve<H: Handler>(
     handler: Arc<H>,
     io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -141,11 +142,12 @@ pub async fn serve<H: Handler>(
     tokio::pin!(connection);
     let ended = tokio::select! {
         ended = drive(connection.as_mut(), &gather) => ended,
-        () = dawdled(timeouts.header, &asked) => return debug!(?address, "no request came"),
+        () = dawdled(timeouts.header, &asked) => return debug!(?address, "timed out waiting for the first request"),
         () = stop.cancelled() => {
             let untold = Some(untold).filter(|_| multiplexed && asked.is_cancelled());
-            // HTTP/2 tells its clients at any time, and still answers what they sent before they knew (RFC 9113 §6.8). HTTP/1.1 tells them
-            // with an answer: a connection that rests is closed after a while only, or the client's next request might meet its end.
+            // HTTP/2 can send GOAWAY at any time and still serve requests that were already sent (RFC 9113 §6.8).
+            // HTTP/1.1 can only announce the close in a response. Wait before closing an idle connection, so that the
+            // close does not race with the client's next request.
             let due = async {
                 let _ = tokio::time::timeout(FIRST_REQUEST, asked.cancelled()).await;
                 if !multiplexed {
@@ -162,11 +164,11 @@ pub async fn serve<H: Handler>(
         }
     };
     if let Err(error) = ended {
-        debug!(%error, ?address, "connection broke");
+        debug!(%error, ?address, "connection failed");
     }
 }
 
-/// Runs a connection to its end; lets go of `untold` once it has sent what it has to say now.
+/// Runs a connection to completion. Drops `pending_notice` once the currently buffered output has been sent.
 async fn tell<F: Future>(driven: F, untold: Option<TaskTrackerToken>) -> F::Output {
     let mut driven = std::pin::pin!(driven);
     for _ in 0..TURNS_TO_SEND {
@@ -178,7 +180,7 @@ async fn tell<F: Future>(driven: F, untold: Option<TaskTrackerToken>) -> F::Outp
     driven.await
 }
 
-/// Tells an HTTP/1.1 client that no other answer follows over this connection.
+/// Adds `Connection: close` to an HTTP/1.1 response.
 fn last(mut answer: Response<ReplyBody>) -> Response<ReplyBody> {
     if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
         answer.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -186,7 +188,7 @@ fn last(mut answer: Response<ReplyBody>) -> Response<ReplyBody> {
     answer
 }
 
-/// Resolves where no first request has come in time: before it, the HTTP library has no time-out of its own.
+/// Resolves if the first request does not arrive in time. The HTTP library has no timeout before that request.
 async fn dawdled(patience: Duration, asked: &CancellationToken) {
     if tokio::time::timeout(patience, asked.cancelled()).await.is_ok() {
         std::future::pending().await
@@ -219,7 +221,8 @@ async fn guarded<H: Handler>(
     Ok(if is_bare { without_body(answer) } else { answer })
 }
 
-/// For HEAD. Over HTTP/1 the library leaves the body out itself; over HTTP/2 it sends it, and clients break off.
+/// Strips the body for HEAD. The library does this for HTTP/1 but not for HTTP/2, where clients abort if they get a
+/// body.
 fn without_body(answer: Response<ReplyBody>) -> Response<ReplyBody> {
     let (mut head, body) = answer.into_parts();
     if let Some(length) = body.size_hint().exact() {

@@ -1,7 +1,7 @@
-//! Joins what a connection writes in one turn into few TLS records and system calls. Main type: [`Gather`].
+//! Coalesces a connection's writes into few TLS records and system calls.
 //!
-//! The HTTP/2 library flushes after each frame of data, which for a hundred watches on a connection makes a hundred
-//! system calls of one event. Here a flush only takes note; [`drive`] sends once the connection has no more to say.
+//! The HTTP/2 library flushes after each data frame, so one event for a hundred watches on a connection would cost a
+//! hundred system calls. Here a flush is deferred, and [`drive`] sends once the connection has nothing more to write.
 
 use std::{
     future::poll_fn,
@@ -15,10 +15,10 @@ use bytes::{Buf, BytesMut};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Bytes that wait at most: four full TLS records.
+/// Maximum number of buffered bytes: four full TLS records.
 const MAX_WAITING: usize = 64 << 10;
 
-/// A stream whose writes wait for each other. Clones share it: one is the connection's, the other its driver's.
+/// A stream that buffers writes. The connection and its driver each hold a clone.
 #[derive(Debug)]
 pub(super) struct Gather<S>(Arc<Mutex<Inner<S>>>);
 
@@ -26,7 +26,7 @@ pub(super) struct Gather<S>(Arc<Mutex<Inner<S>>>);
 struct Inner<S> {
     stream: S,
     waiting: BytesMut,
-    /// Nobody drives it any more (its connection was upgraded): a flush sends.
+    /// Set when the connection has been upgraded and is no longer driven. A flush then sends immediately.
     direct: bool,
 }
 
@@ -42,8 +42,8 @@ impl<S> Gather<S> {
     }
 }
 
-/// Runs a connection over `gather` to its end. After each wake it lets a turn of the scheduler pass, so that all its
-/// streams that are ready write before it sends.
+/// Runs a connection to completion. After each wake-up it yields once, so that all ready streams write before the
+/// buffer is sent.
 pub(super) async fn drive<S, F, E>(mut connection: Pin<&mut F>, gather: &Gather<S>) -> Result<(), E>
 where
     S: AsyncWrite + Unpin,
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn loses_and_reorders_nothing() {
+    async fn preserves_all_bytes_in_order() {
         check(0, 1).await;
         check(100, 10).await;
         check(3, MAX_WAITING).await;
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn sends_when_the_connection_rests_and_at_once_when_nobody_drives_it() {
+    async fn flushes_when_idle_and_directly_after_upgrade() {
         let (near, mut far) = duplex(1 << 10);
         let gather = Gather::new(near);
         let mut stream = gather.clone();
@@ -188,7 +188,7 @@ mod tests {
             tokio::pin!(driven);
             let mut answer = [0];
             tokio::select! {
-                _ = driven.as_mut() => panic!("it rests"),
+                _ = driven.as_mut() => panic!("the connection should stay pending"),
                 read = far.read_exact(&mut answer) => assert_eq!(read.unwrap(), 1),
             }
             assert_eq!(&answer, b"a");

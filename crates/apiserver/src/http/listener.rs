@@ -1,5 +1,5 @@
-//! Takes connections, from a TCP listener and from a channel of byte streams that other nodes pipe here,
-//! up to a bound; ends them gracefully.
+//! Accepts a bounded number of connections, from a TCP listener and from byte streams forwarded by other nodes. Shuts
+//! them down gracefully.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -15,21 +15,21 @@ use tracing::{info, warn};
 
 use super::connection::{End, Handler, Timeouts, serve};
 
-/// Pause after a failed `accept` (out of file descriptors, say), so that it does not spin.
+/// Delay after a failed `accept` (for example, out of file descriptors), to avoid spinning.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
-/// How long it may take to tell all clients that the server ends: nobody waits for an answer.
+/// Time limit for notifying all clients of a shutdown. No reply is awaited.
 const ANNOUNCE_LIMIT: Duration = Duration::from_secs(1);
 
-/// Bytes in both directions, whatever carries them.
+/// A bidirectional byte stream over any transport.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for T {}
 
-/// A stream another part of the node hands over: TLS bytes as the client sent them.
+/// A stream of raw TLS bytes from a client, handed over by another part of the node.
 pub type BoxStream = Box<dyn Stream>;
 
-/// Every connection of one server.
+/// Owns all connections of one server.
 pub struct Acceptor<H> {
     handler: Arc<H>,
     tls: ArcSwap<ServerConfig>,
@@ -37,7 +37,7 @@ pub struct Acceptor<H> {
     places: Arc<Semaphore>,
     tasks: TaskTracker,
     stop: CancellationToken,
-    /// Connections whose clients were not told yet that the server ends.
+    /// Tracks connections whose clients have not been notified of the shutdown yet.
     untold: TaskTracker,
 }
 
@@ -55,12 +55,12 @@ impl<H: Handler> Acceptor<H> {
         }
     }
 
-    /// New connections use this from now on.
+    /// Replaces the TLS configuration for new connections.
     pub fn set_tls(&self, tls: ServerConfig) {
         self.tls.store(Arc::new(tls));
     }
 
-    /// Takes connections until [`Self::stop`].
+    /// Accepts connections until [`Self::stop`].
     pub async fn accept(&self, listener: TcpListener) {
         loop {
             let Some(place) = self.place().await else { return };
@@ -71,14 +71,14 @@ impl<H: Handler> Acceptor<H> {
             match accepted {
                 Ok((tcp, address)) => self.spawn_tcp(tcp, address, place),
                 Err(error) => {
-                    warn!(%error, "connection not accepted");
+                    warn!(%error, "cannot accept connection");
                     tokio::time::sleep(ACCEPT_RETRY).await;
                 }
             }
         }
     }
 
-    /// Takes streams handed over by other parts of the node until the channel closes or [`Self::stop`].
+    /// Accepts streams from other parts of the node until the channel closes or [`Self::stop`] is called.
     pub async fn accept_streams(&self, mut streams: mpsc::Receiver<BoxStream>) {
         loop {
             let Some(place) = self.place().await else { return };
@@ -92,7 +92,7 @@ impl<H: Handler> Acceptor<H> {
         }
     }
 
-    /// Serves one stream to its end; `client`: where it comes from, if that is known.
+    /// Serves one stream until it closes. `client` is the remote address, if known.
     pub async fn serve_stream(&self, stream: impl Stream, client: Option<SocketAddr>) {
         let Some(_place) = self.place().await else { return };
         let tls = self.tls.load_full();
@@ -100,27 +100,28 @@ impl<H: Handler> Acceptor<H> {
         self.tasks.track_future(served).await;
     }
 
-    /// Tells every client that the server ends: none sends another request over his connection. Returns once all were told.
+    /// Notifies every client of the shutdown, so that none sends another request on its connection. Returns when all
+    /// have been notified.
     pub async fn announce_end(&self) {
         self.stop.cancel();
         self.untold.close();
         if tokio::time::timeout(ANNOUNCE_LIMIT, self.untold.wait()).await.is_err() {
-            info!(connections = self.untold.len(), "clients were not told that the server ends");
+            info!(connections = self.untold.len(), "timed out notifying clients of shutdown");
         }
     }
 
-    /// Ends all connections after their requests in flight, at the latest after `grace`.
+    /// Closes all connections after their in-flight requests, waiting at most `grace`.
     pub async fn stop(&self, grace: Duration) {
         self.stop.cancel();
         self.tasks.close();
         if tokio::time::timeout(grace, self.tasks.wait()).await.is_err() {
-            info!(connections = self.tasks.len(), "connections cut after {grace:?}");
+            info!(connections = self.tasks.len(), "connections still open after {grace:?}; closing them");
         }
     }
 
     async fn place(&self) -> Option<OwnedSemaphorePermit> {
         tokio::select! {
-            // A client that was accepted before the end has a place.
+            // Prefer the permit, so that a client accepted before shutdown is served.
             biased;
             place = Arc::clone(&self.places).acquire_owned() => place.ok(),
             () = self.stop.cancelled() => None,
@@ -133,7 +134,7 @@ impl<H: Handler> Acceptor<H> {
 
     fn spawn_tcp(&self, tcp: TcpStream, address: SocketAddr, place: OwnedSemaphorePermit) {
         if let Err(error) = tcp.set_nodelay(true) {
-            warn!(%error, "TCP_NODELAY not set");
+            warn!(%error, "cannot set TCP_NODELAY");
         }
         self.spawn(tcp, Some(address), place);
     }

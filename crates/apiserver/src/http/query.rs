@@ -1,6 +1,6 @@
-//! Query strings and percent-coding, as browsers and Go write them (`application/x-www-form-urlencoded`).
+//! Query strings and percent-encoding, as produced by browsers and Go (`application/x-www-form-urlencoded`).
 
-/// Parameters of one request; more are dropped. Kubernetes has under thirty.
+/// Maximum number of parameters per request. The rest are dropped. Kubernetes defines fewer than thirty.
 const MAX_PARAMETERS: usize = 64;
 
 /// Decoded parameters in the order given.
@@ -8,7 +8,7 @@ const MAX_PARAMETERS: usize = 64;
 pub struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// Parses what follows the `?`. Never fails: odd escapes stay as they are.
+    /// Parses the text after `?`. Never fails: invalid escapes are kept as they are.
     #[must_use]
     pub fn parse(text: &str) -> Self {
         let pairs = text.split('&').filter(|p| !p.is_empty()).take(MAX_PARAMETERS);
@@ -20,41 +20,41 @@ impl Query {
         )
     }
 
-    /// From ready pairs (in-process requests).
+    /// Builds a query from decoded pairs, for in-process requests.
     #[must_use]
     pub fn from_pairs(pairs: Vec<(String, String)>) -> Self {
         Self(pairs)
     }
 
-    /// Gives a parameter this value, and no other.
+    /// Sets a parameter, replacing all previous values.
     pub fn set(&mut self, name: &str, value: &str) {
         self.0.retain(|(given, _)| given != name);
         self.0.push((name.to_owned(), value.to_owned()));
     }
 
-    /// First value of a parameter; an empty one counts as not given.
+    /// Returns the first value of a parameter. An empty value counts as absent.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(k, _)| k == name).map(|(_, v)| v.as_str()).filter(|v| !v.is_empty())
     }
 
-    /// Every value of a repeated parameter.
+    /// Returns every value of a repeated parameter.
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.0.iter().filter(move |(k, _)| k == name).map(|(_, v)| v.as_str())
     }
 
-    /// All of them.
+    /// Returns all parameters in order.
     pub fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
-    /// Was it given at all, with or without a value?
+    /// Returns whether the parameter is present, with or without a value.
     #[must_use]
     pub fn has(&self, name: &str) -> bool {
         self.0.iter().any(|(k, _)| k == name)
     }
 
-    /// A switch as Go's API machinery reads it: absent, `0` and `false` are off, anything else is on.
+    /// Reads a boolean like Go's API machinery: absent, `0` and `false` are false, and anything else is true.
     #[must_use]
     pub fn flag(&self, name: &str) -> bool {
         self.0
@@ -64,7 +64,7 @@ impl Query {
     }
 }
 
-/// Undoes percent-coding; `plus` reads `+` as a blank. Bytes that are not UTF-8 become U+FFFD.
+/// Decodes percent-encoding. If `plus` is set, `+` becomes a space. Invalid UTF-8 becomes U+FFFD.
 #[must_use]
 pub fn decode(text: &str, plus: bool) -> String {
     if !text.bytes().any(|b| b == b'%' || (plus && b == b'+')) {
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_parameters_as_go_does() {
+    fn parses_parameters_like_go() {
         check("a=1&b=2", "b", Some("2"), true);
         check("labelSelector=app%3Dx%2Cy+in+%28a%29", "labelSelector", Some("app=x,y in (a)"), true);
         check("watch", "watch", None, true);

@@ -1,6 +1,6 @@
-//! Shows a client the certificate that has the name which it asks for. Main type: [`ByName`].
+//! Selects the serving certificate by SNI.
 //!
-//! Any member's name leads to this server, and one certificate with thousands of names is more than clients read.
+//! Every member's name can lead to this server, and clients reject a single certificate with thousands of names.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -11,10 +11,10 @@ use rustls::{
 
 use crate::credentials::secrets::Secrets;
 
-/// See the file's head.
+/// Resolves the serving certificate from the SNI name.
 #[derive(Debug)]
 pub(super) struct ByName {
-    /// For all other names, and for addresses, which clients do not tell.
+    /// Used for all other names, and for IP addresses, which clients do not send in SNI.
     first: Arc<CertifiedKey>,
     more: HashMap<String, Arc<CertifiedKey>>,
 }

@@ -1,5 +1,4 @@
-//! TLS towards clients: TLS 1.2 and 1.3, HTTP/2 or 1.1, a client certificate if the client has one.
-//! Main functions: [`config`], and whom it may ask for: [`signed_by`], [`anybody`].
+//! Server-side TLS: versions 1.2 and 1.3, HTTP/2 or HTTP/1.1, and optional client certificates.
 
 use std::sync::Arc;
 
@@ -18,24 +17,24 @@ use rustls::{
 use super::sni::ByName;
 use crate::credentials::secrets::Secrets;
 
-/// Protocols offered, best first.
+/// ALPN protocols, preferred first.
 const ALPN: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
-/// Why a TLS configuration could not be made.
+/// An error building a TLS configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// Root number `.0` is no certificate.
+    /// The client root at this index is not a certificate.
     #[error("client root {0} is not a certificate")]
     Root(usize, #[source] rustls::Error),
-    /// There is no root to check clients against.
+    /// There is no usable root for verifying clients.
     #[error("the roots of client certificates are not usable")]
     Roots(#[from] VerifierBuilderError),
-    /// Certificate and key do not belong together, say.
+    /// The serving certificate is unusable, for example because it does not match the key.
     #[error("the serving certificate is not usable")]
     Serving(#[from] rustls::Error),
 }
 
-/// Builds the server side from the secrets.
+/// Builds the server configuration from the secrets.
 ///
 /// # Errors
 /// See [`TlsError`].
@@ -47,7 +46,7 @@ pub fn server_config(secrets: &Secrets) -> Result<ServerConfig, TlsError> {
     showing(Arc::new(ByName::of(secrets)?), clients)
 }
 
-/// Of a certificate, leaf first, and its key.
+/// Builds a server configuration from a certificate chain (leaf first) and its key.
 ///
 /// # Errors
 /// See [`TlsError`].
@@ -69,7 +68,7 @@ fn showing(own: Arc<dyn ResolvesServerCert>, clients: Arc<dyn ClientCertVerifier
     Ok(config)
 }
 
-/// Clients have certificates of these roots, or none.
+/// Returns a verifier that accepts certificates issued by these roots, and clients without a certificate.
 ///
 /// # Errors
 /// See [`TlsError`].
@@ -79,13 +78,14 @@ pub fn signed_by(client_roots: &[CertificateDer<'static>]) -> Result<Arc<dyn Cli
     Ok(verifier.build()?)
 }
 
-/// Clients have any certificate whose key they have, or none: who it makes them is found out later.
+/// Returns a verifier that accepts no certificate, or any certificate whose key the client holds. The caller must
+/// authenticate it later.
 #[must_use]
 pub fn anybody() -> Arc<dyn ClientCertVerifier> {
     Arc::new(Anybody(rustls::crypto::ring::default_provider().signature_verification_algorithms))
 }
 
-/// See [`anybody`].
+/// See [`accept_any_client`].
 #[derive(Debug)]
 struct Anybody(WebPkiSupportedAlgorithms);
 

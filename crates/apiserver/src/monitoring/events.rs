@@ -1,8 +1,9 @@
-//! `GET /mesh/v1/events`: events, also those that the state has no more; a JSON object a line, by when they were last seen. Main functions:
-//! [`answer`], [`search`].
+//! `GET /mesh/v1/events`: returns Events, including those that have expired from the store, as one JSON object per line
+//! ordered by last occurrence.
 //!
-//! Parameters: `namespace` (any number; none: all that the user may read), `kind` (by any of its names), `name`, `type`, `reason`, `since`,
-//! `until`, `limit` (the newest so many), `follow`. Who may list events now may read what they were.
+//! Parameters: `namespace` (repeatable; defaults to all that the user may read), `kind` (any of its names), `name`,
+//! `type`, `reason`, `since`, `until`, `limit` (the newest N) and `follow`. Permission to list Events also grants
+//! access to their history.
 
 use ::logs::{Answer, LINES_MAX, Matcher, Operator, Question, Sieve, events};
 use api::kinds::event::CORE_EVENT;
@@ -14,10 +15,10 @@ use store::{Freshness, Scope, View};
 use super::{Asked, fan_out, logs, permissions, times};
 use crate::{http::body::ReplyBody, node_client::monitoring, object, response::plain, status::ApiError};
 
-/// What an answer without `since` begins with, where no number is wanted.
+/// The default time range if the request has neither `since` nor `limit`.
 const SINCE_DEFAULT: SignedDuration = SignedDuration::from_hours(24);
 
-/// Answers a request.
+/// Handles an events request.
 pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
     let named = asked.query.all("namespace").filter(|name| !name.is_empty()).map(ToOwned::to_owned).collect();
     let permissions::Readable { namespaces, created } =
@@ -36,7 +37,7 @@ pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiE
     let mut text = Vec::new();
     told.iter().for_each(|warning| logs::warn(warning, &mut text));
     if found.more && !asked.query.has("limit") {
-        logs::warn(&format!("only the newest {LINES_MAX} events are here: ask for less time"), &mut text);
+        logs::warn(&format!("showing only the newest {LINES_MAX} events; use a shorter time range"), &mut text);
     }
     found.lines.iter().for_each(|line| push(&line.text, &mut text));
     let Some((news, place)) = live else { return asked.respond(200, "application/x-ndjson", text) };
@@ -50,7 +51,7 @@ pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiE
                 let lines = now.filter_map(|record| events::line(object::decode(record), &sieve));
                 lines.for_each(|(_, line)| push(&line.text, &mut text));
             }
-            Err(error) => logs::warn(&format!("the rest is missing: {error}"), &mut text),
+            Err(error) => logs::warn(&format!("the remaining events are missing: {error}"), &mut text),
         }
         text.into()
     });
@@ -67,7 +68,7 @@ fn push(line: &str, text: &mut Vec<u8>) {
     text.push(b'\n');
 }
 
-/// Reads what is asked for, but for namespaces.
+/// Parses the query from the request's parameters, except for the namespaces.
 fn question(asked: &Asked<'_>, now: Timestamp) -> Result<Question, ApiError> {
     let (query, limit) = (&asked.query, logs::limit(&asked.query)?);
     let matcher = |label: &str| {
@@ -86,7 +87,7 @@ fn question(asked: &Asked<'_>, now: Timestamp) -> Result<Question, ApiError> {
     })
 }
 
-/// A kind by any of the names that kubectl takes; what is none stays as it is.
+/// Resolves any name of a kind that kubectl accepts. An unknown name is returned unchanged.
 fn kind(asked: &Asked<'_>, name: &str) -> String {
     let served = asked.shared.catalogs.now();
     let is_named = |kind: &&'static api::kinds::Kind| {
@@ -96,7 +97,7 @@ fn kind(asked: &Asked<'_>, name: &str) -> String {
     served.catalog.kinds().find(is_named).map_or_else(|| name.to_owned(), |kind| kind.kind.to_owned())
 }
 
-/// The state as it is now, or as it was while nobody leads.
+/// Returns a linearizable view, or the local view if there is no leader.
 pub(super) async fn newest(asked: &Asked<'_>) -> Result<View, ApiError> {
     match asked.shared.storage.read(Freshness::Linearizable).await {
         Ok(view) => Ok(view),
@@ -104,7 +105,8 @@ pub(super) async fn newest(asked: &Asked<'_>) -> Result<View, ApiError> {
     }
 }
 
-/// Events of this state and those that nodes keep, each once. Returns what is to be told of nodes whose part is missing, too.
+/// Merges the Events in `view` with those retained by the nodes, without duplicates. Also returns warnings about nodes
+/// whose data is missing.
 pub(super) async fn search(
     asked: &Asked<'_>,
     view: View,
@@ -130,8 +132,8 @@ pub(super) async fn search(
     };
     let ask = monitoring::Question::Events(question.clone());
     let mut told = fan_out::all((&*records, &asked.tenant), &ask, (fan_out::read, Answer::extend), take).await?;
-    // Another node has most of it, too.
-    told.iter_mut().for_each(|warning| *warning = warning.replacen("what node", "what only node", 1));
+    // Another node holds a copy of most of these Events.
+    told.iter_mut().for_each(|warning| *warning = warning.replacen("data from node", "data held only by node", 1));
     let (limit, newest) = (question.limit, question.newest);
     let merging = asked.evaluate(move |_| {
         let mut found = Answer::merge(all, usize::MAX, newest);
@@ -141,7 +143,7 @@ pub(super) async fn search(
     });
     let found = merging.await?;
     if found.late {
-        told.push("some events were not read in time: ask for less time".to_owned());
+        told.push("some events were not read in time; use a shorter time range".to_owned());
     }
     Ok((found, told))
 }

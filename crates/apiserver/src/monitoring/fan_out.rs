@@ -1,4 +1,5 @@
-//! Asks all nodes one question. Main function: [`all`]. Who does not answer is named, and delays nobody for longer than [`PATIENCE`].
+//! Sends a query to all nodes. A node that does not respond is named in a warning, and delays the result by at most
+//! [`NODE_TIMEOUT`].
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,27 +13,27 @@ use crate::{
     status::ApiError,
 };
 
-/// How long a node may take. It ends a search by itself a little sooner, and gives what it has.
+/// Timeout for one node's response. A node ends its search slightly earlier and returns partial results.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A node that was silent for so long is not asked.
+/// A node that has been unreachable for longer than this is not queried.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// Nodes that are asked at once: their answers are in memory together.
+/// Number of nodes to query concurrently. Their responses are in memory at the same time.
 const ASKED_AT_ONCE: usize = 16;
 
-/// How a part of an answer is read, and how it goes on with the next.
+/// Functions that decode one part of a response and merge it into the previous parts.
 pub(super) type Way<T> = (fn(&[u8]) -> Result<T, RecordsError>, fn(&mut T, T));
 
-/// Whether it is worth asking, and why not.
+/// Returns a warning if the node has been unreachable for too long to query it.
 pub(super) fn silent(node: &Node) -> Option<String> {
     let silence = node.silence.filter(|silence| *silence > SILENCE_MAX)?;
-    Some(missing(&node.name, &format!("it has been silent for {} s", silence.as_secs())))
+    Some(missing(&node.name, &format!("it has been unreachable for {} s", silence.as_secs())))
 }
 
-/// Said of a node whose part is not in an answer.
+/// Returns the warning for a node whose data is missing from the result.
 pub(super) fn missing(node: &str, why: &str) -> String {
-    format!("what node {node:?} has is missing: {why}")
+    format!("data from node {node:?} is missing: {why}")
 }
 
 /// Queries every node. Passes each complete response to `take`, with the reservation that covers its memory. Returns a
@@ -54,7 +55,7 @@ pub(super) async fn all<T: Default>(
     let mut told: Vec<String> = silent.iter().filter_map(self::silent).collect();
     let asking = asked.into_iter().map(|node| async move {
         let answer = timeout(PATIENCE, one((records, tenant), &node.name, question, (read, extend))).await;
-        let late = || RecordsError::Unreachable(format!("it did not answer within {PATIENCE:?}"));
+        let late = || RecordsError::Unreachable(format!("it did not respond within {PATIENCE:?}"));
         (node.name, answer.unwrap_or_else(|_| Err(Failure::Node(late()))))
     });
     let mut answers = stream::iter(asking).buffer_unordered(ASKED_AT_ONCE);
@@ -115,7 +116,7 @@ async fn one<T: Default>(
     Ok((whole, reservation))
 }
 
-/// Reads a part that is JSON.
+/// Decodes a JSON response part.
 pub(super) fn read<T: DeserializeOwned>(part: &[u8]) -> Result<T, RecordsError> {
-    serde_json::from_slice(part).map_err(|error| RecordsError::Failed(format!("its answer is none: {error}")))
+    serde_json::from_slice(part).map_err(|error| RecordsError::Failed(format!("its response is invalid: {error}")))
 }

@@ -1,8 +1,8 @@
-//! `GET /mesh/v1/logs`: what containers wrote, on all nodes, by time; a JSON object a line. Main functions: [`answer`], [`search`].
+//! `GET /mesh/v1/logs`: returns container logs from all nodes, as one JSON object per line ordered by time.
 //!
-//! Parameters: `namespace` (any number; none: all that the user may read), `labelSelector`, `pod`, `container`, `node`, `grep` (expressions
-//! that a line has to match), `since`, `until`, `limit` (the newest so many), `follow`. Without a limit it is read page by page, as fast as
-//! the client takes it.
+//! Parameters: `namespace` (repeatable; defaults to all that the user may read), `labelSelector`, `pod`, `container`,
+//! `node`, `grep` (regexes that a line must match), `since`, `until`, `limit` (the newest N) and `follow`. Without a
+//! limit, logs are fetched page by page as the client reads them.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -24,13 +24,13 @@ use crate::{
 
 pub(super) mod live;
 
-/// Lines that are asked for at once.
+/// Number of lines fetched per page.
 const PAGE_LINES: usize = 5_000;
 
-/// What an answer without `since` begins with, where all lines are wanted.
+/// The default time range if the request has neither `since` nor `limit`.
 const SINCE_DEFAULT: SignedDuration = SignedDuration::from_hours(1);
 
-/// Answers a request.
+/// Handles a logs request.
 pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
     let now = clock::now();
     let named = asked.query.all("namespace").filter(|name| !name.is_empty()).map(ToOwned::to_owned).collect();
@@ -49,7 +49,7 @@ pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiE
     if live.is_some() {
         question.until = Some(now);
     }
-    // What is wrong with it is told before anything else.
+    // Read the first page before responding, so that an invalid query gets an error status.
     let first = Page::read((&*records, &tenant), question, BTreeSet::new()).await?;
     let pages = stream::unfold(Some(Step::Read(Box::new(first))), move |step| {
         let (records, tenant) = (records.clone(), tenant.clone());
@@ -75,15 +75,15 @@ pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiE
     Ok(plain(200, "application/x-ndjson", ReplyBody::Stream(lines.boxed())))
 }
 
-/// How many of the newest are wanted, where that is told.
+/// Parses the `limit` parameter.
 pub(super) fn limit(query: &Query) -> Result<Option<usize>, ApiError> {
     let Some(text) = query.get("limit") else { return Ok(None) };
     let limit = text.parse().ok().filter(|limit| *limit <= LINES_MAX);
-    let refuse = || ApiError::bad_request(format!("limit: {text:?} is no number of lines up to {LINES_MAX}"));
+    let refuse = || ApiError::bad_request(format!("limit: {text:?} must be a number of lines up to {LINES_MAX}"));
     limit.map(Some).ok_or_else(refuse)
 }
 
-/// Reads what is asked for, but for namespaces.
+/// Parses the query from the request's parameters, except for the namespaces.
 fn question(query: &Query, now: Timestamp) -> Result<Question, ApiError> {
     let limit = limit(query)?;
     let matcher = |label: &str| {
@@ -104,7 +104,7 @@ fn question(query: &Query, now: Timestamp) -> Result<Question, ApiError> {
     })
 }
 
-/// Asks all nodes. Returns the lines, and what is to be told of nodes whose lines are missing.
+/// Queries all nodes. Returns the merged lines, and warnings about nodes whose lines are missing.
 pub(super) async fn search(
     from: (&dyn Records, &Arc<Tenant>),
     question: &Question,
@@ -122,18 +122,18 @@ pub(super) async fn search(
     };
     let mut told = fan_out::all(from, &asked, (fan_out::read, Answer::extend), take).await?;
     if found.late {
-        told.push("some logs were not read in time: ask for less time, or for fewer pods".to_owned());
+        told.push("some logs were not read in time; use a shorter time range or select fewer pods".to_owned());
     }
     Ok((found, told))
 }
 
-/// What comes next of an answer.
+/// The next step of a paged response.
 enum Step {
     Read(Box<Page>),
     Ask(Box<Question>, BTreeSet<String>),
 }
 
-/// Some lines, and what to ask for next.
+/// A page of lines, and the query for the next page.
 struct Page {
     text: Bytes,
     next: Option<Question>,
@@ -148,10 +148,10 @@ impl Page {
     ) -> Result<Self, ApiError> {
         let (found, warnings) = search(from, &question).await?;
         let mut text = Vec::new();
-        // Each is told once.
+        // Report each warning once.
         warnings.into_iter().filter(|warning| told.insert(warning.clone())).for_each(|one| warn(&one, &mut text));
         write(&found, &mut text);
-        // A page ends between two instants.
+        // A page never splits lines that have the same timestamp.
         let last = found.lines.last().filter(|_| found.more && !question.newest);
         let after =
             last.and_then(|line| line.time.parse::<Timestamp>().ok()?.checked_add(SignedDuration::from_nanos(1)).ok());
@@ -163,7 +163,7 @@ impl Page {
 impl Page {
     fn failed(error: &ApiError) -> Self {
         let mut text = Vec::new();
-        warn(&format!("the rest is missing: {error}"), &mut text);
+        warn(&format!("the remaining logs are missing: {error}"), &mut text);
         Self { text: text.into(), next: None, told: BTreeSet::new() }
     }
 }

@@ -1,7 +1,7 @@
-//! Loki's API, as far as Grafana's Explore and its panels of logs ask: below `/mesh/loki/api/v1`, so that a data source is
-//! `https://<node>:6443/mesh`. Main function: [`answer`]. Spec: <https://grafana.com/docs/loki/latest/reference/loki-http-api/>.
+//! The parts of the Loki HTTP API that Grafana's Explore and log panels use, under `/mesh/loki/api/v1`. The data source
+//! URL is `https://<node>:6443/mesh`. See <https://grafana.com/docs/loki/latest/reference/loki-http-api/>.
 //!
-//! Events are a stream of their own, `{job="events"}`. Left out: what looks for patterns and fields within lines.
+//! Events are a separate stream, `{job="events"}`. Pattern and field detection within lines is not supported.
 
 mod metric_queries;
 pub(super) mod tail;
@@ -20,20 +20,20 @@ use crate::{
     status::ApiError,
 };
 
-/// Lines where no limit is given; Loki's own.
+/// The default line limit, as in Loki.
 const LIMIT_DEFAULT: usize = 100;
 
-/// How far back where no start is given; Loki's own.
+/// The default time range, as in Loki.
 const RANGE_DEFAULT: SignedDuration = SignedDuration::from_hours(1);
 
-/// Answers one of its paths.
+/// Handles a Loki API request.
 pub(super) async fn answer(asked: Asked<'_>, path: &[&str]) -> Result<Response<ReplyBody>, ApiError> {
     let query = asked.query.get("query").unwrap_or_default();
     let encoded = |value: Value| Vec::from(render::encode(Encoding::Json, &value));
     let body = match path {
         ["status", "buildinfo"] => encoded(json!({ "version": "3.0.0", "revision": "mesh" })),
         ["index", "stats"] => encoded(stats(&asked).await?),
-        // Grafana's editor asks which fields parsers would find.
+        // Grafana's query editor requests the fields that parsers would detect.
         ["detected_fields"] => encoded(json!({ "fields": [] })),
         ["detected_field", _, "values"] => encoded(json!({ "values": [] })),
         ["query" | "query_range"] if !logql::is_of_numbers(query) => lines(&asked, query).await?,
@@ -50,10 +50,10 @@ pub(super) async fn answer(asked: Asked<'_>, path: &[&str]) -> Result<Response<R
     asked.respond(200, "application/json", body)
 }
 
-/// What was found, and what is to be told of nodes that are missing in it.
+/// A result, and warnings about nodes that are missing from it.
 type Found = (Value, Vec<String>);
 
-/// Grafana shows warnings that are beside the data, and none within.
+/// Grafana shows warnings only if they are next to `data`, not inside it.
 fn success((data, told): Found) -> Value {
     let mut body = json!({ "status": "success" });
     body["data"] = data;
@@ -63,7 +63,7 @@ fn success((data, told): Found) -> Value {
     body
 }
 
-/// What a question is about, in the namespaces in which the user may read it.
+/// The log and event queries of a request, restricted to the namespaces that the user may read.
 #[derive(Clone, Debug)]
 struct Scope {
     lines: Option<Question>,
@@ -71,7 +71,7 @@ struct Scope {
 }
 
 impl Scope {
-    /// Events are meant where a `job` is asked for; and where it is asked which labels there are at all.
+    /// Events are included if the matchers select their `job`, or if an unfiltered request lists labels.
     async fn of(
         asked: &Asked<'_>,
         matchers: Vec<Matcher>,
@@ -96,7 +96,7 @@ impl Scope {
         }
     }
 
-    /// Searches both.
+    /// Searches logs and events and merges the results.
     async fn search(&self, asked: &Asked<'_>, how: &Question) -> Result<(Answer, Vec<String>), ApiError> {
         let with = |scope: &Question| Question {
             namespaces: scope.namespaces.clone(),
@@ -131,7 +131,7 @@ async fn selects_events(asked: &Asked<'_>, matchers: &[Matcher]) -> Result<bool,
     asked.evaluate(move |_| ::logs::events::are_meant(&matchers)).await
 }
 
-/// The time that is asked about.
+/// Returns the requested time range.
 fn span(asked: &Asked<'_>) -> Result<(Timestamp, Timestamp), ApiError> {
     let now = clock::now();
     let until = times::time(&asked.query, "end", now)?.unwrap_or(now);
@@ -145,7 +145,7 @@ fn refused(error: &logql::ParseError) -> ApiError {
 
 fn limit(asked: &Asked<'_>) -> Result<usize, ApiError> {
     let limit = asked.query.get("limit").map_or(Ok(LIMIT_DEFAULT), str::parse);
-    Ok(limit.map_err(|_| ApiError::bad_request("limit: it is no number"))?.min(LINES_MAX))
+    Ok(limit.map_err(|_| ApiError::bad_request("limit: must be a number"))?.min(LINES_MAX))
 }
 
 async fn lines(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
@@ -164,7 +164,7 @@ async fn lines(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
     encoding.await
 }
 
-/// Labels of a source, and of what it writes where.
+/// Returns the labels of a source's stdout or stderr stream.
 fn labels(source: &::logs::Source, is_error: bool) -> BTreeMap<String, String> {
     let mut labels = source.all_labels();
     if !source.container.is_empty() {
@@ -173,7 +173,7 @@ fn labels(source: &::logs::Source, is_error: bool) -> BTreeMap<String, String> {
     labels
 }
 
-/// Lines by who wrote them. Loki gives no more than were asked for, whatever was written in the same instant.
+/// Groups lines by stream. Like Loki, returns at most `limit` lines, even if more have the same timestamp.
 fn streams(mut found: Answer, limit: usize, newest: bool) -> Vec<Value> {
     if newest {
         found.lines.reverse();
@@ -187,7 +187,7 @@ fn streams(mut found: Answer, limit: usize, newest: bool) -> Vec<Value> {
     streams.into_iter().map(stream).collect()
 }
 
-/// Who wrote, and how many bytes lie in the files of that time.
+/// The label sets of the log sources in a time range, and the size of their files.
 #[derive(Default)]
 struct Sources {
     sources: BTreeSet<BTreeMap<String, String>>,
@@ -201,7 +201,7 @@ impl Sources {
     }
 }
 
-/// The labels of all who wrote, in the time that is given; of those that a query chooses, where there is one.
+/// Returns the sources in the requested time range that match the queries in `parameter`, or all if there are none.
 async fn sources(asked: &Asked<'_>, parameter: &str) -> Result<Sources, ApiError> {
     let mut queries: Vec<&str> = asked.query.all(parameter).filter(|query| !query.is_empty()).collect();
     if queries.is_empty() {
@@ -216,7 +216,7 @@ async fn sources(asked: &Asked<'_>, parameter: &str) -> Result<Sources, ApiError
         all.bytes += found.bytes;
         all.warnings.extend(warnings);
         if found.more {
-            all.warnings.insert("the list of event streams is incomplete: ask for less time".to_owned());
+            all.warnings.insert("the list of event streams is incomplete; use a shorter time range".to_owned());
         }
         for labels in found.sources.iter().map(::logs::Source::all_labels) {
             if !all.sources.contains(&labels) {
@@ -228,7 +228,7 @@ async fn sources(asked: &Asked<'_>, parameter: &str) -> Result<Sources, ApiError
     Ok(all)
 }
 
-/// How much a query may have to read.
+/// Returns an estimate of how much data a query would read.
 async fn stats(asked: &Asked<'_>) -> Result<Value, ApiError> {
     let Sources { sources, bytes, .. } = sources(asked, "query").await?;
     Ok(json!({ "streams": sources.len(), "chunks": sources.len(), "entries": 0, "bytes": bytes }))
@@ -249,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_given_by_stream() {
+    fn groups_lines_by_stream() {
         let line =
             |time: &str, is_error, text: &str| Line { time: time.into(), source: 0, is_error, text: text.into() };
         let source = Source {
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_nodes_are_told_beside_the_data() {
+    fn warnings_are_next_to_data() {
         assert_eq!(success((json!([]), Vec::new())), json!({ "status": "success", "data": [] }));
         assert_eq!(success((json!([]), vec!["n1 is missing".into()]))["warnings"], json!(["n1 is missing"]));
     }

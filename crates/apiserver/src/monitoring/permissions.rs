@@ -1,5 +1,5 @@
-//! Decides whose logs, events and metrics a user may read: those of the namespaces in which the user may read the
-//! live equivalent. Main functions: [`require_any`], [`namespaces`].
+//! Decides which logs, events and metrics a user may read: those of the namespaces in which the user may read the live
+//! equivalent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,16 +19,16 @@ use crate::{authorizer, object, request::User, state::ServerState, status::ApiEr
 /// A permission: verb, API group, resource and subresource.
 pub(crate) type Right = [&'static str; 4];
 
-/// What `kubectl logs` needs.
+/// The permission that `kubectl logs` needs.
 pub(super) const LOGS: Right = ["get", "", "pods", "log"];
 
-/// What `kubectl events` needs.
+/// The permission that `kubectl events` needs.
 pub(super) const EVENTS: Right = ["list", "", "events", ""];
 
-/// What `kubectl top pods` needs.
+/// The permission that `kubectl top pods` needs.
 pub(super) const POD_METRICS: Right = ["list", "metrics.k8s.io", "pods", ""];
 
-/// What `kubectl top nodes` needs.
+/// The permission that `kubectl top nodes` needs.
 pub(super) const NODE_METRICS: Right = ["list", "metrics.k8s.io", "nodes", ""];
 
 /// The records that a user may read.

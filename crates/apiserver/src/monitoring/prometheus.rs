@@ -1,7 +1,7 @@
-//! Prometheus' API over what all nodes keep: below `/mesh/prometheus/api/v1`, so that a data source is `https://<node>:6443/mesh/prometheus`.
-//! Main function: [`answer`]. Spec: <https://prometheus.io/docs/prometheus/latest/querying/api/>.
+//! The Prometheus HTTP API over the monitoring history of all nodes, under `/mesh/prometheus/api/v1`. The data source
+//! URL is `https://<node>:6443/mesh/prometheus`. See <https://prometheus.io/docs/prometheus/latest/querying/api/>.
 //!
-//! Who may read what `kubectl top` shows may read how it was: pods of a namespace, or nodes.
+//! A user who may run `kubectl top` for nodes, or for the pods of a namespace, may also read their history.
 
 use std::collections::BTreeSet;
 
@@ -29,13 +29,13 @@ use crate::{
     status::ApiError,
 };
 
-/// Steps of a range; Prometheus' own.
+/// The maximum number of steps in a range, as in Prometheus.
 const STEPS_MAX: i64 = 11_000;
 
-/// How far back it is looked which figures there are, where no time is given.
+/// The default time range for series and label requests.
 const LABELS_RANGE: SignedDuration = SignedDuration::from_hours(1);
 
-/// What goes wrong, as Prometheus tells it or as the API does.
+/// An error, reported either in Prometheus' format or as a Kubernetes Status.
 enum Failure {
     Told(u16, &'static str, String),
     Api(ApiError),
@@ -64,7 +64,7 @@ impl From<QueryError> for Failure {
     }
 }
 
-/// Answers one of its paths.
+/// Handles a Prometheus API request.
 pub(super) async fn answer(asked: Asked<'_>, path: &[&str]) -> Result<Response<ReplyBody>, ApiError> {
     let result = match path {
         ["query"] => run(&asked, QueryKind::Instant).await,
@@ -77,7 +77,7 @@ pub(super) async fn answer(asked: Asked<'_>, path: &[&str]) -> Result<Response<R
                 .await
         }
         ["metadata"] => labels(&asked, metadata).await,
-        // Asked for by who sets up a data source: alerts are Prometheus' own work, and nobody traces here.
+        // Requested when a data source is set up. Alerts and exemplars are not supported, so the results are empty.
         ["query_exemplars"] => Ok(success(json!([]), &[])),
         ["rules"] => Ok(success(json!({ "groups": [] }), &[])),
         ["alerts"] => Ok(success(json!({ "alerts": [] }), &[])),
@@ -85,7 +85,7 @@ pub(super) async fn answer(asked: Asked<'_>, path: &[&str]) -> Result<Response<R
             let text = asked.query.get("query").unwrap_or_default();
             Query::parse(text).map(|_| success(json!(text), &[])).map_err(Failure::from)
         }
-        // What Grafana needs to know of what is served.
+        // Grafana uses this to detect supported features.
         ["status", "buildinfo"] => Ok(success(json!({ "version": "3.0.0", "revision": "mesh", "goVersion": "" }), &[])),
         _ => return Err(ApiError::no_such_path()),
     };
@@ -109,7 +109,7 @@ fn success(data: Value, warnings: &[String]) -> Vec<u8> {
     render::encode(Encoding::Json, &body).into()
 }
 
-/// The steps that are asked for.
+/// Parses the steps of a range query.
 fn grid(asked: &Asked<'_>) -> Result<Grid, Failure> {
     let refuse = |why: String| Failure::Told(400, "bad_data", why);
     let time = |name: &str| -> Result<i64, Failure> {
@@ -187,7 +187,7 @@ fn question(permitted: history::Question, needs: Vec<Need>, grid: Grid) -> Resul
         from: needs.iter().map(|need| need.from).min().unwrap_or_default(),
         to: needs.iter().map(|need| need.to).max().unwrap_or_default(),
         any_of: needs.into_iter().map(|need| need.matchers).collect::<BTreeSet<Vec<Matcher>>>().into_iter().collect(),
-        // Only what is near a step, where that is all that is looked at.
+        // If the query only reads samples near each step, fetch only those.
         step: window.map_or(0, |_| grid.step),
         window: window.unwrap_or_default(),
         ..permitted
@@ -236,7 +236,7 @@ async fn labels(
     Ok(listing.await??)
 }
 
-/// Kinds of figures, as their names tell them.
+/// Infers metric types from their names.
 fn metadata(all: &BTreeSet<Labels>) -> Value {
     let names: BTreeSet<&String> = all.iter().filter_map(|labels| labels.get(NAME)).collect();
     let kind = |name: &str| if name.ends_with("_total") { "counter" } else { "gauge" };

@@ -4,7 +4,7 @@ use state_metrics::KINDS;
 
 use super::permissions::{EVENTS, LOGS, NODE_METRICS, POD_METRICS, Right};
 
-/// What serves a route.
+/// The handler of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Endpoint {
     Logs,

@@ -1,9 +1,9 @@
-//! Reads recording rules from the ConfigMap `kube-system/prometheus-rules`, which has a rule file under each key, and from
-//! PrometheusRule objects. Main type: [`Store`].
+//! Reads recording rules from PrometheusRule objects and from the ConfigMap `kube-system/prometheus-rules`, which has a
+//! rule file under each key.
 //!
-//! Nothing is recorded: a rule is evaluated when a query uses its name, with the permissions of that query's user. The rules of
-//! `kube-system`, and of namespaces with the label [`CLUSTER_WIDE`], apply to the whole cluster. All others are confined to their
-//! namespace.
+//! Nothing is recorded: a rule is evaluated when a query uses its name, with the permissions of that query's user. The
+//! rules of `kube-system`, and of namespaces with the label [`CLUSTER_WIDE`], apply to the whole cluster. All others
+//! are confined to their namespace.
 
 use std::{
     cell::RefCell,
@@ -23,10 +23,10 @@ use crate::{
     status::ApiError,
 };
 
-/// Where files of rules are.
+/// The namespace and name of the ConfigMap with rule files.
 const FILES: (&str, &str) = ("kube-system", "prometheus-rules");
 
-/// What the operator of Prometheus calls its objects: group and kind.
+/// The group and kind of the Prometheus operator's rule objects.
 const OBJECTS: (&str, &str) = ("monitoring.coreos.com", "PrometheusRule");
 
 /// The Namespace label that makes a namespace's rules cluster-wide. The `admin` and `edit` roles cannot set it.
@@ -133,7 +133,7 @@ impl promql::Rules for Lookup<'_> {
     }
 }
 
-/// Adds the rules of an object; what is none is left out.
+/// Adds the recording rules of an object, skipping invalid entries.
 fn read(object: &Value, rules: &mut Rules) {
     // Only the administrator's ConfigMap holds YAML. A PrometheusRule may have any field, including `data`.
     let files = object.pointer("/data").filter(|_| api::meta::kind(object) != OBJECTS.1);
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_are_read_of_files_and_of_objects() {
+    fn reads_rules_from_files_and_objects() {
         let file = "groups:\n- name: a\n  rules:\n  - {record: 'a:b', expr: sum(c), labels: {d: e}}\n  - {alert: f, expr: g}\n";
         let mut rules = Rules::new();
         read(&json!({ "data": { "a.yaml": file, "b": "groups: [" } }), &mut rules);

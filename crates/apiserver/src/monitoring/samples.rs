@@ -1,4 +1,4 @@
-//! Decodes the metric blocks that nodes return and merges them into series. Blocking. Main functions: [`load`], [`label_sets`].
+//! Decodes the metric blocks that nodes return and merges them into series. These functions block.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,13 +63,15 @@ fn labels(run: &Run) -> Labels {
     run.labels.iter().cloned().collect()
 }
 
-/// A value and its time; `None` where there was none any more.
+/// A timestamp and a value. `None` marks the series as stale.
 type Point = (i64, Option<f64>);
 
-/// How long after a figure ended on one node another may go on with it: who leads tells of the cluster's objects, and that may change.
+/// Maximum gap, in milliseconds, when a series moves between nodes. The leader records the metrics of cluster objects,
+/// and leadership can change.
 const HANDOVER: i64 = 65_000;
 
-/// Adds a node's figures. Where one ended, that is a point too: it does not count for some minutes more.
+/// Adds one node's series. The end of a series becomes a staleness marker, so that its last value does not linger for
+/// minutes.
 fn add(block: Block, all: &mut BTreeMap<Labels, Series>) {
     let Block { ticks, runs } = block;
     let mut own: BTreeMap<Labels, Vec<Point>> = BTreeMap::new();
@@ -82,7 +84,7 @@ fn add(block: Block, all: &mut BTreeMap<Labels, Series>) {
         let points = ticks[run.first..].iter().copied().zip(run.values.into_iter().map(Some));
         for point in points.chain(end) {
             match known.last_mut() {
-                // It went on at once, after all.
+                // The series continued without a gap.
                 Some(last) if last.0 == point.0 && last.1.is_none() => *last = point,
                 Some(last) if last.0 >= point.0 => {}
                 _ => known.push(point),
@@ -95,7 +97,7 @@ fn add(block: Block, all: &mut BTreeMap<Labels, Series>) {
     }
 }
 
-/// Puts together what several nodes told of one figure.
+/// Merges the points of one series from several nodes.
 fn join(known: &mut Vec<Point>, other: Vec<Point>) {
     if known.is_empty() {
         return *known = other;
@@ -116,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_figure_that_ended_says_so() {
+    fn ended_series_gets_staleness_marker() {
         let labels = || vec![("a".to_owned(), "b".to_owned())];
         let run = |first, values: &[f64]| Run { labels: labels(), first, values: values.to_vec() };
         let check = |runs: Vec<Run>, expect: &[(i64, Option<f64>)]| {
@@ -133,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_figure_may_go_on_at_another_node() {
+    fn series_can_continue_on_another_node() {
         let labels = || vec![("a".to_owned(), "b".to_owned())];
         let mut all = BTreeMap::new();
         let mut tell = |ticks: &[i64], values: &[f64]| {

@@ -1,7 +1,8 @@
-//! `GET /mesh/v1/state-metrics`: what objects say, as kube-state-metrics tells Prometheus. Any API server answers for the whole cluster. Main
-//! items: [`answer`], and [`Sight`], which holds the same rights for what nodes kept of it.
+//! `GET /mesh/v1/state-metrics`: object metrics in the format of kube-state-metrics. Every API server serves the whole
+//! cluster.
 //!
-//! Who may list objects of a kind sees its figures, in the namespaces in which he may.
+//! A user sees a kind's metrics in the namespaces where the user may list that kind. [`Visibility`] applies the same
+//! rule to the monitoring history.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -31,7 +32,8 @@ use crate::{
     status::ApiError,
 };
 
-/// Bytes of a family's text that gather before they are compressed: all figures of a name belong together, and an object has one of each.
+/// Bytes of a family's text to buffer before compressing. The samples of a family must be contiguous, but each object
+/// adds to every family.
 const OPEN_BYTES: usize = 64 << 10;
 
 /// Serves a scrape. The whole response is rendered and compressed first, so a client that reads slowly holds nothing
@@ -79,7 +81,7 @@ fn render(sight: &Sight, objects: &Objects, budget: &Budget, memory: &mut Reserv
     Ok(texts)
 }
 
-/// The lines of one family.
+/// The text of one metric family.
 #[derive(Default)]
 struct Text {
     packed: Vec<Vec<u8>>,
@@ -104,12 +106,12 @@ impl Text {
             }
             self.open.push('"');
         }
-        // Into memory: there is nothing that could fail.
+        // Writing to a String cannot fail.
         let _ = writeln!(self.open, "{} {value}", if labels.is_empty() { "" } else { "}" });
         if self.open.len() <= OPEN_BYTES {
             return 0;
         }
-        // The same names over and over shrink to a twentieth.
+        // The repeated names compress to about a twentieth.
         let packed = zstd::stream::encode_all(self.open.as_bytes(), 1).unwrap_or_default();
         let size = packed.capacity();
         self.packed.push(packed);
@@ -180,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_are_written_as_prometheus_reads_them() {
+    fn writes_prometheus_text_format() {
         let mut text = Text::default();
         text.push("a", &[("b", "x\"y\\z\n"), ("c", "")], 1.5);
         text.push("a", &[], 1e9);

@@ -1,21 +1,22 @@
-//! Times as people and Grafana write them. Main function: [`time`].
+//! Parses time parameters in the formats that users and Grafana send.
 
 use jiff::{Span, SpanRelativeTo, Timestamp};
 
 use crate::{http::query::Query, status::ApiError};
 
-/// Numbers past this are nanoseconds of Unix time, not seconds: as Loki tells them apart, by their length.
+/// Larger numbers are Unix nanoseconds rather than seconds. Loki also distinguishes them by length.
 const SECONDS_MAX: f64 = 1e10;
 
-/// A parameter that is a time: RFC 3339, Unix time in seconds or nanoseconds, or how long ago, as `1h30m` or `3d`.
+/// Parses a time parameter: RFC 3339, Unix seconds or nanoseconds, or an age such as `1h30m` or `3d`.
 ///
 /// # Errors
-/// 400 for anything else.
+/// 400 for any other format.
 pub(super) fn time(query: &Query, name: &str, now: Timestamp) -> Result<Option<Timestamp>, ApiError> {
     let Some(text) = query.get(name) else { return Ok(None) };
     let refuse = || {
         ApiError::bad_request(format!(
-            "{name}: {text:?} is no time: give one as 2026-01-02T15:04:05Z, a number of seconds, or how long ago as 1h30m"
+            "{name}: {text:?} is not a valid time; use a timestamp such as 2026-01-02T15:04:05Z, Unix \
+             seconds, or an age such as 1h30m"
         ))
     };
     if let Ok(number) = text.parse::<f64>() {
@@ -41,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_read_as_they_are_written() {
+    fn parses_all_time_formats() {
         let now: Timestamp = "2026-01-02T12:00:00Z".parse().expect("a time");
         let check = |text: &str, expect: Option<&str>| {
             let query = Query::from_pairs(vec![("t".into(), text.into())]);

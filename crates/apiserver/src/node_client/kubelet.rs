@@ -15,7 +15,7 @@ use tokio::{
     sync::mpsc,
 };
 
-/// A container of a pod, and the node that runs it.
+/// Identifies a pod or container, and the node that runs it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Place {
@@ -25,48 +25,48 @@ pub struct Place {
     pub namespace: String,
     /// The pod's name.
     pub pod: String,
-    /// The pod's uid.
+    /// The pod's UID.
     pub uid: String,
-    /// The container's name; empty where the pod is meant.
+    /// The container's name, or empty for the pod itself.
     pub container: String,
-    /// Which of the pod's addresses a port is wanted of; empty: its loopback.
+    /// The pod address to connect to. Empty means the pod's loopback address.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub address: String,
 }
 
-/// What of a log is asked for.
+/// Options of a log request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LogOptions {
-    /// Of this container, as a pod's status names it; else the newest that has started.
+    /// The container ID from the pod's status. Defaults to the most recently started container.
     pub container_id: Option<String>,
-    /// Go on until the container ends.
+    /// Keep streaming until the container exits.
     pub follow: bool,
-    /// So many of the last lines.
+    /// Return only this many of the last lines.
     pub tail: Option<u64>,
-    /// What was printed from then on.
+    /// Return only lines written after this time.
     pub since: Option<Timestamp>,
-    /// Each line begins with its time.
+    /// Prefix each line with its timestamp.
     pub timestamps: bool,
-    /// End after so many bytes.
+    /// Stop after this many bytes.
     pub limit_bytes: Option<u64>,
-    /// Only `Stdout` or `Stderr`.
+    /// Return only `Stdout` or `Stderr`.
     pub stream: Option<String>,
 }
 
-/// What to run in a container, or which streams of the container itself are wanted.
+/// Options of an exec or attach.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Command {
-    /// Program and arguments; empty to attach.
+    /// The executable and its arguments. Empty for attach.
     pub command: Vec<String>,
-    /// The caller writes.
+    /// Connect stdin.
     pub stdin: bool,
-    /// The caller reads.
+    /// Connect stdout.
     pub stdout: bool,
-    /// The caller reads errors too.
+    /// Connect stderr.
     pub stderr: bool,
-    /// All of it is a terminal's.
+    /// Allocate a terminal.
     pub tty: bool,
 }
 
@@ -80,26 +80,26 @@ pub struct Size {
     pub height: u16,
 }
 
-/// How a command ended.
+/// The outcome of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Exit {
-    /// With this code.
+    /// The command exited with this code.
     Code(i32),
-    /// It could not be run, or not be followed.
+    /// The command could not be started or monitored.
     Failed(String),
 }
 
-/// A command that runs somewhere. Dropping `exit` before it is done gives it up.
+/// A running command. Dropping `exit` before it resolves abandons the command.
 pub struct Process {
-    /// Takes its input.
+    /// The command's stdin.
     pub stdin: Option<Box<dyn AsyncWrite + Send + Unpin>>,
-    /// Gives its output.
+    /// The command's stdout.
     pub stdout: Option<Box<dyn AsyncRead + Send + Unpin>>,
-    /// Gives its errors.
+    /// The command's stderr.
     pub stderr: Option<Box<dyn AsyncRead + Send + Unpin>>,
-    /// Takes its terminal's sizes.
+    /// Sends terminal size changes.
     pub resize: mpsc::Sender<Size>,
-    /// Its end.
+    /// Resolves when the command exits.
     pub exit: BoxFuture<'static, Exit>,
 }
 
@@ -114,40 +114,40 @@ pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
-/// Why there is no stream.
+/// An error opening a stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum StreamError {
-    /// The node does not answer, or runs no pods.
+    /// The node is unreachable or does not run pods.
     #[error("error dialing backend: {0}")]
     Unreachable(String),
-    /// No such container runs there.
+    /// The container is not running on the node.
     #[error("container not found ({0:?})")]
     NoContainer(String),
-    /// No such container has started there; the pod's status says why.
+    /// The container has not started. The pod's status has the reason.
     #[error("there is no log yet")]
     NotStarted,
-    /// The node could not do it.
+    /// The operation failed on the node.
     #[error("{0}")]
     Failed(String),
 }
 
-/// The nodes that run pods, as the API server reaches them.
+/// The API server's access to the kubelets.
 #[async_trait]
 pub trait Kubelets: Send + Sync + 'static {
-    /// A container's log.
+    /// Streams a container's log.
     async fn logs(&self, place: &Place, options: &LogOptions) -> Result<BoxStream<'static, Bytes>, StreamError>;
 
-    /// Runs a command in a container that runs.
+    /// Runs a command in a running container.
     async fn exec(&self, place: &Place, command: &Command) -> Result<Process, StreamError>;
 
-    /// The streams of a container that runs.
+    /// Attaches to a running container.
     async fn attach(&self, place: &Place, command: &Command) -> Result<Process, StreamError>;
 
-    /// A connection to a port within a pod; where no pod is named, to one of the node, or with the number 0 to what it answers itself.
+    /// Connects to a port of a pod, or of the node if no pod is named. Port 0 of a node is its kubelet API.
     async fn port_forward(&self, place: &Place, port: u16) -> Result<Box<dyn Duplex>, StreamError>;
 }
 
-/// The pod itself; one that only mirrors a file's pod says by which uid its node knows that.
+/// Returns the target for the pod itself. For a mirror pod, this uses the UID of the static pod.
 pub(crate) fn whole(pod: &Value) -> Place {
     let uid = meta::annotation(pod, MIRROR).unwrap_or_else(|| meta::uid(pod));
     Place {

@@ -7,50 +7,50 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use serde::{Deserialize, Serialize};
 
-/// What a node is asked; variants are only added.
+/// A query to one node. Variants may only be added.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Question {
-    /// What its containers wrote. Each part of the answer is a [`::logs::Answer`].
+    /// Container logs. Each response part is the JSON of a log search result.
     Logs(::logs::Question),
-    /// What it and its pods used. Each part of the answer is a [`history::Block`].
+    /// Node and pod metrics. Each response part is a [`history::Block`].
     Figures(history::Question),
-    /// Events that it keeps. Each part of the answer is a [`::logs::Answer`].
+    /// Retained Events. Each response part is the JSON of a log search result.
     Events(::logs::Question),
-    /// How many lines its containers wrote. Each part of the answer is a [`::logs::count::Counts`].
+    /// Counts of container log lines. Each response part is a [`::logs::count::Counts`].
     Counts(::logs::count::Count),
 }
 
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Its name.
+    /// The node name.
     pub name: String,
-    /// How long nothing was heard of it; `None` while it is heard.
+    /// How long the node has been unreachable, or `None` if it is reachable.
     pub silence: Option<Duration>,
 }
 
-/// Why a node gives nothing.
+/// An error from querying a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RecordsError {
-    /// It does not answer.
+    /// The node did not respond.
     #[error("{0}")]
     Unreachable(String),
-    /// The question is none: every node says so.
+    /// The query is invalid, so every node would reject it.
     #[error("{0}")]
     Invalid(String),
-    /// It could not do it.
+    /// The node failed to run the query.
     #[error("{0}")]
     Failed(String),
 }
 
-/// The nodes, as the API server reaches them.
+/// The API server's access to the monitoring history of the nodes.
 #[async_trait]
 pub trait Records: Send + Sync + 'static {
-    /// All members.
+    /// Returns all members.
     fn nodes(&self) -> Vec<Node>;
 
-    /// The parts of a node's answer. An error is the last of them.
+    /// Queries a node and returns the parts of its response. An error ends the stream.
     async fn ask(
         &self,
         node: &str,
@@ -63,9 +63,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_stored_sample_is_read_and_written() {
+    fn query_sample_round_trips() {
         const SAMPLE: &str = r#"{"logs":{"namespaces":["d"],"selector":"app=web","matchers":[{"label":"pod","operator":"=~","value":"a.*"}],"filters":[{"operator":"!=","pattern":"x"}],"since":"2026-01-02T03:04:05Z","until":null,"limit":5,"newest":true,"follow":false,"onlySources":false}}"#;
-        let question: Question = serde_json::from_str(SAMPLE).expect("a question");
+        let question: Question = serde_json::from_str(SAMPLE).expect("a valid query");
         assert_eq!(serde_json::to_string(&question).expect("JSON"), SAMPLE);
         let events = Question::Events(::logs::Question::default());
         assert!(serde_json::to_string(&events).expect("JSON").starts_with(r#"{"events":{"namespaces":null"#));

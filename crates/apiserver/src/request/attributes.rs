@@ -8,7 +8,7 @@ use super::{
 };
 use crate::http::query::Query;
 
-/// What a request on this asks for; a method that means nothing here has no verb.
+/// Returns the authorization attributes of a resource request. `verb` is `None` for an unsupported HTTP method.
 pub(crate) fn attributes<'a>(
     user: &'a User,
     verb: Option<Verb>,

@@ -1,14 +1,14 @@
-//! What a request's `Content-Type` says its body is.
+//! Maps a request's `Content-Type` to a body type.
 
 use api::protobuf;
 
 use super::{BodyType, route::Verb};
 use crate::status::ApiError;
 
-/// Types of objects.
+/// Media types of objects.
 const OBJECTS: &[&str] = &["application/json", "application/yaml", protobuf::MEDIA];
 
-/// Types of patches.
+/// Media types of patches.
 const PATCHES: &[&str] = &[
     "application/json-patch+json",
     "application/merge-patch+json",
@@ -16,10 +16,10 @@ const PATCHES: &[&str] = &[
     "application/apply-patch+yaml",
 ];
 
-/// The type of the body that a verb takes.
+/// Returns the body type for a verb and content type.
 ///
 /// # Errors
-/// 415 for any other.
+/// 415 if the verb does not accept that content type.
 pub(crate) fn body_type(verb: Verb, content_type: Option<&str>) -> Result<BodyType, ApiError> {
     let media = content_type.unwrap_or_default().split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
     match (verb, media.as_str()) {
@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn takes_what_the_verb_takes() {
+    fn accepts_media_types_per_verb() {
         check(Verb::Create, "", Some(BodyType::Json));
         check(Verb::Create, "application/json; charset=utf-8", Some(BodyType::Json));
         check(Verb::Update, "application/yaml", Some(BodyType::Yaml));

@@ -1,5 +1,7 @@
-//! Pages of a list: tokens that name a revision and a place. Any node makes any page: see [`store::Storage::as_of`].
-//! Spec: <https://kubernetes.io/docs/reference/using-api/api-concepts/#retrieving-large-results-sets-in-chunks>.
+//! List pagination. A continue token holds a revision and a key, so any node can serve any page (see
+//! [`store::Storage::as_of`]).
+//!
+//! See <https://kubernetes.io/docs/reference/using-api/api-concepts/#retrieving-large-results-sets-in-chunks>.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde_json::{Value, json};
@@ -7,26 +9,26 @@ use store::Revision;
 
 use crate::status::ApiError;
 
-/// How long a token goes on consistently, in seconds. Upstream's end once etcd forgets their revision, 5 to 10 minutes later, and its
-/// conformance tests wait for that; here a quiet cluster might remember it for days.
+/// Lifetime of a continue token in seconds. Upstream's tokens expire when etcd compacts their revision after 5 to 10
+/// minutes, and the conformance tests wait for that. Here an idle cluster could retain the revision for days.
 const LIFE_SECONDS: i64 = 300;
 
-/// Longest token that is looked at: a key has at most some 700 bytes.
+/// Maximum length of a token. A key has at most about 700 bytes.
 const MAX_TOKEN_BYTES: usize = 4096;
 
-/// Where a list goes on.
+/// A decoded continue token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
-    /// At which revision; `None` goes on in whatever is newest.
+    /// The revision of the list. `None` continues at the latest revision.
     pub revision: Option<Revision>,
-    /// After which key.
+    /// The last key of the previous page.
     pub after: String,
-    /// When the first page was made, in Unix seconds; 0 in tokens that do not tell.
+    /// When the first page was served, in Unix seconds, or 0 if the token does not say.
     pub since: i64,
 }
 
 impl Place {
-    /// As the client keeps it.
+    /// Encodes the token for the client.
     #[must_use]
     pub fn token(&self) -> String {
         let revision = self.revision.map_or(json!(-1), |r| json!(r.0));
@@ -34,10 +36,10 @@ impl Place {
         URL_SAFE_NO_PAD.encode(token.to_string())
     }
 
-    /// Reads a token; its key must lie under `prefix`.
+    /// Parses a token whose key must start with `prefix`.
     ///
     /// # Errors
-    /// 400 where it is no token of this collection.
+    /// 400 if it is not a valid token for this collection.
     pub fn parse(token: &str, prefix: &str) -> Result<Self, ApiError> {
         let bad = |why: &str| ApiError::bad_request(format!("continue key is not valid: {why}"));
         if token.len() > MAX_TOKEN_BYTES {
@@ -58,13 +60,13 @@ impl Place {
         Ok(Self { revision, after: after.to_owned(), since: value["since"].as_i64().unwrap_or_default() })
     }
 
-    /// Whether its time is over.
+    /// Returns whether the token has expired.
     #[must_use]
     pub fn is_old(&self, now: i64) -> bool {
         self.revision.is_some() && self.since > 0 && now - self.since > LIFE_SECONDS
     }
 
-    /// 410 with a token that goes on inconsistently.
+    /// Returns a 410 error with a token that continues the list inconsistently.
     #[must_use]
     pub fn expired(&self) -> ApiError {
         const MESSAGE: &str = "The provided continue parameter is too old \
@@ -88,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn takes_only_its_own_tokens() {
+    fn rejects_foreign_tokens() {
         let place = |revision, after: &str| Place { revision, after: after.into(), since: 7 };
         let good = place(Some(Revision(5)), "core/configmaps/a/b");
         assert_eq!(Place::parse(&good.token(), "core/configmaps/"), Ok(good.clone()));
@@ -101,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_after_a_while() {
+    fn token_expires() {
         for (revision, since, now, expect) in [
             (Some(Revision(5)), 1000, 1000 + LIFE_SECONDS, false),
             (Some(Revision(5)), 1000, 1001 + LIFE_SECONDS, true),

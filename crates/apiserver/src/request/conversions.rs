@@ -10,28 +10,28 @@ use store::Record;
 use super::Request;
 use crate::{object, status::ApiError};
 
-/// What a request has had converted.
+/// The conversions of one request, both completed and pending.
 #[derive(Clone, Debug, Default)]
 pub struct Conversions(pub(crate) Option<Arc<Mutex<Known>>>);
 
 #[derive(Debug, Default)]
 pub(crate) struct Known {
-    /// By version and text.
+    /// Converted objects, keyed by target version and source JSON.
     pub(crate) done: HashMap<(&'static str, String), Value>,
     pub(crate) wanted: Vec<(&'static Kind, Value)>,
 }
 
 impl Conversions {
-    /// For a request about this kind; most need none.
+    /// Creates the state for a request on `kind`. It is empty unless the kind has a conversion webhook.
     #[must_use]
     pub fn of(kind: &Kind) -> Self {
         Self(kind.hooks.custom.is_some_and(|custom| custom.converts).then(Arc::default))
     }
 
-    /// The object in the version of this kind.
+    /// Converts `object` to the version of `kind`.
     ///
     /// # Errors
-    /// It has yet to be asked for: see [`Self::fetch`].
+    /// Fails if the conversion is still pending. See [`Self::fetch`].
     fn to(&self, kind: &'static Kind, object: &mut Value) -> Result<(), ApiError> {
         let Some(known) = self.0.as_ref().filter(|_| is_foreign(kind, object)) else { return Ok(()) };
         let mut known = known.lock();
@@ -43,53 +43,53 @@ impl Conversions {
         Err(ApiError::internal("an object has yet to be converted"))
     }
 
-    /// A stored object as a kind serves it.
+    /// Converts a stored object to the served version.
     ///
     /// # Errors
-    /// As [`Self::to`].
+    /// See [`Self::to`].
     pub(crate) fn served(&self, kind: &'static Kind, object: &mut Value) -> Result<(), ApiError> {
         self.to(kind, object)?;
         kind.from_storage(object);
         Ok(())
     }
 
-    /// An object of a kind as it is stored.
+    /// Converts a served object to the storage version.
     ///
     /// # Errors
-    /// As [`Self::to`].
+    /// See [`Self::to`].
     pub(crate) fn stored(&self, kind: &'static Kind, object: &mut Value) -> Result<(), ApiError> {
         self.to(kind.stored(), object)?;
         kind.to_storage(object);
         Ok(())
     }
 
-    /// Whether anything is missing.
+    /// Returns whether any conversion is pending.
     pub(crate) fn lacks(&self) -> bool {
         self.0.as_ref().is_some_and(|known| !known.lock().wanted.is_empty())
     }
 }
 
 impl Request {
-    /// The object of a record as the request's version serves it.
+    /// Returns a record's object in the version of the request.
     ///
     /// # Errors
-    /// It has yet to be converted.
+    /// Fails if the conversion is still pending.
     pub(crate) fn served(&self, record: &Record) -> Result<Value, ApiError> {
         let mut object = object::decode(record);
         self.conversions.served(self.target.kind, &mut object)?;
         Ok(object)
     }
 
-    /// Makes the stored form of a served object.
+    /// Converts a served object to its stored form.
     ///
     /// # Errors
-    /// It has yet to be converted.
+    /// Fails if the conversion is still pending.
     pub(crate) fn to_storage(&self, object: &mut Value) -> Result<(), ApiError> {
         self.conversions.stored(self.target.kind, object)
     }
 }
 
-/// Whether an object has to be converted by a webhook to be one of this kind.
+/// Returns whether `object` needs a webhook to be converted to `kind`.
 pub(crate) fn is_foreign(kind: &Kind, object: &Value) -> bool {
     kind.hooks.custom.is_some_and(|custom| custom.converts) && text(object, "/apiVersion") != kind.api_version()
 }

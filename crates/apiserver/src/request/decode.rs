@@ -1,5 +1,5 @@
-//! From a request's bytes to an object that may be stored: parsing, its place, defaults, checks.
-//! What the rules are is in [`api`]; this is the order in which they run.
+//! Turns a request body into an object that can be stored: parsing, name and namespace checks, defaulting and
+//! validation. The rules are in [`api`]. This module runs them in order.
 
 use api::{
     bounds,
@@ -17,18 +17,18 @@ use serde_json::Value;
 use super::{BodyType, Request, route::Target};
 use crate::status::ApiError;
 
-/// What upstream puts before all that its parser of YAML says.
+/// Upstream's prefix for YAML parser errors.
 const YAML_ERROR: &str = "error converting YAML to JSON";
 
-/// Parses a body in the type it was sent in, whatever it says.
+/// Parses a body according to its content type, without checking its kind.
 ///
 /// # Errors
-/// 400 where it is malformed.
+/// 400 if it is malformed.
 pub fn parse(request: &Request) -> Result<Value, ApiError> {
     read(request, None).map(|(value, _)| value)
 }
 
-/// The body as JSON, and what occurred twice in it. `ty` is what it is to be.
+/// Returns the body as JSON, and its duplicate fields. `ty` is the expected type.
 fn read(request: &Request, ty: Option<&'static Type>) -> Result<(Value, Vec<String>), ApiError> {
     match request.body_type {
         BodyType::Protobuf => {
@@ -40,7 +40,8 @@ fn read(request: &Request, ty: Option<&'static Type>) -> Result<(Value, Vec<Stri
     }
 }
 
-/// Clients send JSON as YAML, which it is: that takes the shorter way unless something is odd about it.
+/// Clients often send JSON with a YAML content type. Try the faster JSON parser first, and fall back to YAML on any
+/// problem.
 fn read_yaml(request: &Request, ty: Option<&'static Type>) -> Result<(Value, Vec<String>), ApiError> {
     if request.body.first() == Some(&b'{')
         && let Ok((value, complaints)) = strict::parse(&request.body)
@@ -59,10 +60,10 @@ fn malformed(what: &str, error: &dyn std::fmt::Display) -> ApiError {
     ApiError::bad_request(format!("error decoding request body: {what}: {error}"))
 }
 
-/// Parses the object in a create's or update's body; tells of the fields it dropped.
+/// Parses the object in the body of a create or update. Also returns warnings about dropped fields.
 ///
 /// # Errors
-/// 400 where it is malformed, or of another kind than the path's.
+/// 400 if it is malformed, or if its kind does not match the path.
 pub fn object(request: &Request, mode: Mode) -> Result<(Value, Vec<String>), ApiError> {
     let (kind, sub) = (request.target.kind, request.target.sub);
     let ty = type_of(kind, sub);
@@ -94,7 +95,7 @@ pub fn object(request: &Request, mode: Mode) -> Result<(Value, Vec<String>), Api
     judge(complaints, (version, name), mode).map(|warnings| (object, warnings))
 }
 
-/// Whether the body is the object itself, as it is of `status`.
+/// Returns whether the body is the full object, as it is for `status`.
 fn is_whole(kind: &Kind, sub: Option<&Subresource>) -> bool {
     sub.is_none_or(|sub| sub.type_name == kind.type_name)
 }
@@ -103,12 +104,13 @@ fn type_of(kind: &Kind, sub: Option<&Subresource>) -> Option<&'static Type> {
     if is_whole(kind, sub) { kind.ty() } else { facts::ty(sub.map_or("", |sub| sub.type_name)) }
 }
 
-/// Keys that occur twice in YAML are one complaint.
+/// Combines the duplicate keys of a YAML body into one error.
 fn twice(duplicate: &[String]) -> Option<String> {
     (!duplicate.is_empty()).then(|| format!("{YAML_ERROR}: yaml: unmarshal errors:\n  {}", duplicate.join("\n  ")))
 }
 
-/// What to complain of in an applied configuration. Nobody can own a field that there is not, whatever the mode.
+/// Returns the field errors of an apply configuration. An unknown field cannot be owned, so it is an error in every
+/// mode.
 fn declared(
     config: &Value,
     (group, version, kind): (&str, &str, &str),
@@ -132,10 +134,10 @@ fn declared(
     Err(Status::failure(500, "", message, None).into())
 }
 
-/// Drops fields that the type does not have; what to warn of.
+/// Drops unknown fields and returns warnings about them.
 ///
 /// # Errors
-/// 400 for a value of the wrong type, and for any complaint in strict mode.
+/// 400 for a value of the wrong type, and for any field error in strict mode.
 pub fn conform(
     object: &mut Value,
     type_name: &str,
@@ -146,7 +148,7 @@ pub fn conform(
     judge(unknown, (version, kind), mode)
 }
 
-/// What to warn of; 400 in strict mode.
+/// Turns field errors into warnings, or into a 400 in strict mode.
 fn judge(mut complaints: Vec<String>, (version, kind): (&str, &str), mode: Mode) -> Result<Vec<String>, ApiError> {
     complaints.truncate(strict::COMPLAINTS_MAX);
     match mode {
@@ -156,7 +158,7 @@ fn judge(mut complaints: Vec<String>, (version, kind): (&str, &str), mode: Mode)
     }
 }
 
-/// An applied configuration has to say what it is.
+/// Checks that an apply configuration has `apiVersion` and `kind`.
 fn says_its_type(config: &Value) -> Result<(), ApiError> {
     let (api_version, kind) = (meta::api_version(config), meta::kind(config));
     if !api_version.is_empty() && !kind.is_empty() {
@@ -166,7 +168,7 @@ fn says_its_type(config: &Value) -> Result<(), ApiError> {
     Err(ApiError::bad_request(format!("invalid object type: {group}/{version}, Kind={kind}")))
 }
 
-/// Fills in `apiVersion` and `kind`, which may be absent but not others.
+/// Sets `apiVersion` and `kind`. They may be absent, but must match if present.
 fn check_type(object: &mut Value, group: &str, version: &str, kind: &str) -> Result<(), ApiError> {
     let wanted = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
     let (sent, sent_kind) = (meta::api_version(object), meta::kind(object));
@@ -184,10 +186,10 @@ fn check_type(object: &mut Value, group: &str, version: &str, kind: &str) -> Res
     Ok(())
 }
 
-/// Makes the object say the namespace of its path; name and namespace must not contradict it.
+/// Sets the object's name and namespace from the request path.
 ///
 /// # Errors
-/// 400 where they do.
+/// 400 if the object has a different name or namespace.
 pub fn check_place(target: &Target, object: &mut Value) -> Result<(), ApiError> {
     let name = meta::name(object);
     if !target.name.is_empty() {
@@ -199,7 +201,7 @@ pub fn check_place(target: &Target, object: &mut Value) -> Result<(), ApiError> 
         meta::set_name(object, target.name.as_str());
     }
     if !target.kind.namespaced {
-        // Charts name one for all that they make; it says nothing here.
+        // Helm charts often set a namespace on every object. Ignore it for cluster-scoped kinds.
         meta::set(object, "namespace", None);
         return Ok(());
     }
@@ -212,13 +214,13 @@ pub fn check_place(target: &Target, object: &mut Value) -> Result<(), ApiError> 
     Ok(())
 }
 
-/// Groups whose objects may have finalizers of any name, as custom ones may.
+/// Groups whose objects may have finalizers with any name, like custom resources.
 const LENIENT: [&str; 3] = ["admissionregistration.k8s.io", "apiextensions.k8s.io", "apiregistration.k8s.io"];
 
-/// Checks a new object.
+/// Validates a new object.
 ///
 /// # Errors
-/// 422 with all that is wrong.
+/// 422 with all validation errors.
 pub fn validate(kind: &Kind, object: &Value) -> Result<(), ApiError> {
     let mut errors = Errors::new();
     object_meta::validate(object, kind.namespaced, name_check(kind), &mut errors);
@@ -233,7 +235,7 @@ fn is_strict(kind: &Kind) -> bool {
     kind.hooks.custom.is_none() && !LENIENT.contains(&kind.group)
 }
 
-/// Checks a changed object against the old one; `part` is the subresource it was changed through, or empty.
+/// Validates an update. `part` is the subresource, or empty.
 pub fn check_update(kind: &Kind, part: &str, new: &Value, old: &Value, errors: &mut Errors) {
     object_meta::validate_update(new, old, errors);
     if is_strict(kind) {
@@ -266,10 +268,10 @@ pub(crate) fn check_depth(kind: &Kind, new: &Value, old: Option<&Value>) -> Resu
     refuse(kind, meta::name(new), &errors)
 }
 
-/// 422 if there are errors.
+/// Converts validation errors to an API error.
 ///
 /// # Errors
-/// As said.
+/// 422 if `errors` is not empty.
 pub fn refuse(kind: &Kind, name: &str, errors: &Errors) -> Result<(), ApiError> {
     if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid(kind.group, kind.kind, name, errors)) }
 }
@@ -286,7 +288,7 @@ fn name_check(kind: &Kind) -> NameCheck {
     }
 }
 
-/// A prefix may end in a dash, since more comes after it.
+/// A `generateName` prefix may end in a dash, because a suffix follows.
 fn base(name: &str, prefix: bool) -> String {
     if prefix { names::mask_trailing_dash(name) } else { name.to_owned() }
 }

@@ -11,26 +11,26 @@ use crate::http::{
     query::{Query, decode},
 };
 
-/// What is remembered of a connection.
+/// Per-connection state.
 #[derive(Debug, Default)]
 pub struct Session {
-    /// Its client certificate, or why that names nobody.
+    /// The client certificate, or the reason that it does not identify a user.
     pub certificate: Option<Result<Certificate, CertificateError>>,
-    /// Where it comes from, if that is known.
+    /// The client's address, if known.
     pub client: Option<IpAddr>,
 }
 
 impl Session {
-    /// The certificate, if it names somebody.
+    /// Returns the client certificate if it identifies a user.
     pub(crate) fn certificate(&self) -> Option<&Certificate> {
         self.certificate.as_ref().and_then(|read| read.as_ref().ok())
     }
 }
 
-/// A request's head, taken apart once.
+/// The parsed request line and headers.
 pub(crate) struct Head {
     pub(crate) method: Method,
-    /// As the client wrote it.
+    /// The URI as sent by the client.
     pub(crate) uri: Uri,
     pub(crate) path: String,
     pub(crate) segments: Vec<String>,
@@ -55,16 +55,16 @@ impl Head {
         self.headers.get(name).and_then(|value| value.to_str().ok())
     }
 
-    /// How the client reads a Status, or a document that has no other views.
+    /// Returns the encoding for a Status or another document with only one representation.
     pub(crate) fn encoding(&self) -> Encoding {
         accept::whole(self.text(header::ACCEPT))
     }
 }
 
-/// A WebSocket protocol that carries a client's token: its beginning.
+/// Prefix of the WebSocket subprotocol that carries a bearer token.
 pub(crate) const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
 
-/// Whether the client wants a WebSocket.
+/// Returns whether the client requests a WebSocket.
 pub(crate) fn is_websocket(head: &Head) -> bool {
     head.text(header::UPGRADE).is_some_and(|upgrade| upgrade.eq_ignore_ascii_case("websocket"))
 }

@@ -1,5 +1,6 @@
-//! Options of a write: dry run, field manager, field validation, and what a DELETE may say.
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/common-parameters/common-parameters/>.
+//! Write options: dry run, field manager, field validation and delete options.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/common-parameters/common-parameters/>.
 
 use api::{
     field::{Errors, Path},
@@ -15,25 +16,25 @@ use crate::{http::query::Query, status::ApiError};
 /// Options of a create, update or patch.
 #[derive(Clone, Debug)]
 pub struct WriteOptions {
-    /// Leave out the writing.
+    /// Skip the commit.
     pub dry_run: bool,
-    /// Who owns what is written.
+    /// The field manager.
     pub manager: String,
-    /// What becomes of unknown fields.
+    /// How unknown fields are handled.
     pub validation: Mode,
-    /// Take fields from other managers (server-side apply).
+    /// Take ownership of conflicting fields in a server-side apply.
     pub force: bool,
-    /// When the request came.
+    /// When the request arrived.
     pub now: Timestamp,
     /// Leadership term in which the write must be applied.
     pub term: Option<u64>,
 }
 
 impl WriteOptions {
-    /// Reads and checks the options of a request.
+    /// Parses and validates the options of a request.
     ///
     /// # Errors
-    /// 422 where one has no such value.
+    /// 422 for an invalid value.
     pub fn of(request: &Request, options_kind: &str) -> Result<Self, ApiError> {
         let query = &request.query;
         let mut errors = Errors::new();
@@ -57,14 +58,14 @@ impl WriteOptions {
         Ok(Self { dry_run, manager, validation, force, now, term })
     }
 
-    /// How it is committed.
+    /// Returns the commit options.
     #[must_use]
     pub fn terms(&self) -> Terms {
         Terms { dry_run: self.dry_run, term: self.term, now: self.now }
     }
 }
 
-/// Checks `dryRun`; given at all it must be `All`.
+/// Validates `dryRun`, whose only valid value is `All`.
 pub(crate) fn dry_run<'a>(values: impl Iterator<Item = &'a str>, errors: &mut Errors) -> bool {
     let values: Vec<&str> = values.filter(|v| !v.is_empty()).collect();
     for value in values.iter().filter(|v| **v != "All") {
@@ -73,39 +74,39 @@ pub(crate) fn dry_run<'a>(values: impl Iterator<Item = &'a str>, errors: &mut Er
     !values.is_empty()
 }
 
-/// What happens to objects that the deleted one owns.
+/// What happens to the dependents of a deleted object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Propagation {
-    /// They stay.
+    /// Dependents are kept.
     Orphan,
-    /// They go afterwards.
+    /// Dependents are deleted after the owner.
     Background,
-    /// They go first.
+    /// Dependents are deleted before the owner.
     Foreground,
 }
 
 /// Options of a delete.
 #[derive(Clone, Debug, Default)]
 pub struct DeleteOptions {
-    /// Leave out the deleting.
+    /// Skip the commit.
     pub dry_run: bool,
-    /// Only the object with this UID.
+    /// Precondition on the object's UID.
     pub uid: Option<String>,
-    /// Only the object at this version.
+    /// Precondition on the object's resource version.
     pub version: Option<String>,
-    /// Seconds it has to end by itself.
+    /// The grace period in seconds.
     pub grace_seconds: Option<i64>,
-    /// What happens to what it owns.
+    /// What happens to the object's dependents.
     pub propagation: Option<Propagation>,
-    /// Asked in the old way not to keep dependents: told 202 where the object does not go at once.
+    /// Set by the legacy `orphanDependents: false`. The response is then 202 if the object is not removed immediately.
     pub accepts: bool,
 }
 
 impl DeleteOptions {
-    /// Reads a request's parameters and the `DeleteOptions` in its body; the body wins.
+    /// Parses the query parameters and the `DeleteOptions` in the body. The body takes precedence.
     ///
     /// # Errors
-    /// 400 and 422 where they make no sense.
+    /// 400 or 422 if the options are invalid.
     pub fn of(request: &Request) -> Result<Self, ApiError> {
         let body = match request.body.is_empty() {
             true => Value::Null,
@@ -114,13 +115,13 @@ impl DeleteOptions {
         Self::read(&body, &request.query)
     }
 
-    /// Reads a `DeleteOptions` and a request's parameters; the former wins.
+    /// Parses a `DeleteOptions` body and query parameters. The body takes precedence.
     ///
     /// # Errors
-    /// 422 where they make no sense.
+    /// 422 if the options are invalid.
     pub fn read(body: &Value, query: &Query) -> Result<Self, ApiError> {
         if let Some(other) = body["kind"].as_str().filter(|kind| !["", "DeleteOptions"].contains(kind)) {
-            // Whoever sends something else, as an object to replace this one by, did not mean to delete it.
+            // A client that sends another kind, such as a replacement object, did not mean to delete.
             return Err(ApiError::bad_request(format!("the body of a deletion is of kind {other}, not DeleteOptions")));
         }
         let mut errors = Errors::new();
@@ -150,7 +151,7 @@ impl DeleteOptions {
     }
 }
 
-/// Seconds of grace. What is no number is refused: nobody who gave one wants the usual instead.
+/// Parses the grace period. A non-numeric value is rejected, because the client did not want the default.
 fn grace(body: &Value, query: &Query) -> Result<Option<i64>, ApiError> {
     let Some(text) = query.get("gracePeriodSeconds") else { return Ok(body["gracePeriodSeconds"].as_i64()) };
     let number = text.parse().map_err(|_| {
@@ -176,13 +177,13 @@ fn propagation(policy: Option<&str>, orphan: Option<bool>, errors: &mut Errors) 
     }
 }
 
-/// How a write is made.
+/// Options for committing a write.
 #[derive(Clone, Copy, Debug)]
 pub struct Terms {
-    /// Leave out the writing.
+    /// Skip the commit.
     pub dry_run: bool,
-    /// Only in this leadership term.
+    /// Commit only during this leadership term.
     pub term: Option<u64>,
-    /// When the request came.
+    /// When the request arrived.
     pub now: Timestamp,
 }

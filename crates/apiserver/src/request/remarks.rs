@@ -5,14 +5,14 @@ use std::sync::Arc;
 use auth::pod_security::LevelVersion;
 use parking_lot::Mutex;
 
-/// What admission has to say to the client beside its verdict. The newest decision on a request counts.
+/// Warnings that admission returns to the client. If a request is admitted more than once, the last result is kept.
 #[derive(Clone, Debug, Default)]
 pub struct Remarks(pub(crate) Arc<Mutex<Option<Remark>>>);
 
 #[derive(Clone, Debug)]
 pub(crate) enum Remark {
     Warning(String),
-    /// This namespace allows less from now on.
+    /// The namespace now enforces a stricter level.
     Stricter(String, LevelVersion),
 }
 

@@ -1,5 +1,6 @@
-//! Which object, collection or document a path names, and the verb a method means there.
-//! Spec: <https://kubernetes.io/docs/reference/using-api/api-concepts/#resource-uris>.
+//! Maps a path to an object or collection, and an HTTP method to a verb.
+//!
+//! See <https://kubernetes.io/docs/reference/using-api/api-concepts/#resource-uris>.
 
 use api::{
     catalog::Catalog,
@@ -10,32 +11,32 @@ use http::Method;
 
 use crate::http::query::{Query, decode};
 
-/// Segments of a path that are looked at; the longest API path has eight.
+/// Maximum number of path segments to parse. The longest API path has eight.
 const MAX_SEGMENTS: usize = 16;
 
-/// The part of a pod or Service that has paths of its own below it.
+/// The pod and Service subresource that accepts further path segments.
 pub const PROXY: &str = "proxy";
 
-/// An object, a collection or a part of an object.
+/// An object, a collection or a subresource.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// Its row.
+    /// The kind.
     pub kind: &'static Kind,
-    /// The part, if it is one.
+    /// The subresource, if any.
     pub sub: Option<&'static Subresource>,
-    /// Its namespace; empty for all of them, and for kinds that have none.
+    /// The namespace. Empty for all namespaces and for cluster-scoped kinds.
     pub namespace: String,
-    /// Its name; empty for the collection.
+    /// The object name. Empty for a collection.
     pub name: String,
 }
 
 impl Target {
-    /// A whole object or collection.
+    /// Creates a target without a subresource.
     pub fn new(kind: &'static Kind, namespace: impl Into<String>, name: impl Into<String>) -> Self {
         Self { kind, sub: None, namespace: namespace.into(), name: name.into() }
     }
 
-    /// The verb a method means here.
+    /// Returns the verb for an HTTP method on this target.
     #[must_use]
     pub fn verb(&self, method: &Method, query: &Query) -> Option<Verb> {
         let named = !self.name.is_empty();
@@ -53,13 +54,13 @@ impl Target {
         })
     }
 
-    /// Whether requests are for a pod.
+    /// Returns whether this is the `proxy` subresource.
     #[must_use]
     pub fn is_proxy(&self) -> bool {
         self.sub.is_some_and(|sub| sub.name == PROXY)
     }
 
-    /// The collection that it is in, to be followed; of an object only that.
+    /// Converts the target and query to a watch of the collection. A named object becomes a field selector.
     #[must_use]
     pub fn followed(mut self, query: &mut Query) -> Self {
         query.set("watch", "true");
@@ -73,14 +74,15 @@ impl Target {
         self
     }
 
-    /// Can it be had as a Table? Questions and parts that are objects of their own cannot, but for scales.
+    /// Returns whether the target can be rendered as a Table. Reviews cannot, nor can subresources with their own type,
+    /// except `scale`.
     #[must_use]
     pub fn has_tables(&self) -> bool {
         let whole = self.sub.is_none_or(|sub| sub.name == "scale" || sub.type_name == self.kind.type_name);
         self.kind.verbs.contains(&"get") && whole
     }
 
-    /// Is the verb served here?
+    /// Returns whether the target supports `verb`.
     #[must_use]
     pub fn serves(&self, verb: Verb) -> bool {
         let verbs = self.sub.map_or(self.kind.verbs, |sub| sub.verbs);
@@ -93,13 +95,13 @@ impl Target {
     }
 }
 
-/// The path's segments, decoded; empty ones are dropped.
+/// Returns the decoded, non-empty segments of a path.
 #[must_use]
 pub fn segments(path: &str) -> Vec<String> {
     path.split('/').filter(|s| !s.is_empty()).take(MAX_SEGMENTS).map(|s| decode(s, false)).collect()
 }
 
-/// Whether it is the old path of a watch, `/api/v1/watch/...`, which is made that of the collection or object.
+/// Removes the `watch` segment from a legacy watch path such as `/api/v1/watch/...`. Returns whether it was present.
 pub fn follows(segments: &mut Vec<String>) -> bool {
     let at = if segments.first().is_some_and(|first| first == "api") { 2 } else { 3 };
     let found = segments.get(at).is_some_and(|segment| segment == "watch");
@@ -109,7 +111,7 @@ pub fn follows(segments: &mut Vec<String>) -> bool {
     found
 }
 
-/// The object or collection under `/api/<version>/...` or `/apis/<group>/<version>/...`, if it is one.
+/// Resolves a path under `/api/<version>` or `/apis/<group>/<version>` to a target.
 #[must_use]
 pub fn target(catalog: &Catalog, segments: &[String]) -> Option<Target> {
     let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
@@ -140,7 +142,7 @@ fn in_group(catalog: &Catalog, group: &str, version: &str, rest: &[&str]) -> Opt
         [] => target(""),
         [name] => target(name).filter(|t| !kind.namespaced || !t.namespace.is_empty()),
         [name, sub] => part(target(name).filter(|t| !kind.namespaced || !t.namespace.is_empty())?, sub),
-        // The rest is a path of whoever answers.
+        // The remaining segments are the proxied path.
         [name, sub @ PROXY, ..] if kind.namespaced != namespace.is_empty() => part(target(name)?, sub),
         _ => None,
     }
@@ -172,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn the_old_paths_of_watches_mean_the_same() {
+    fn legacy_watch_paths_are_equivalent() {
         check_followed("/api/v1/watch/pods", ("pods", "", None));
         check_followed("/apis/apps/v1/watch/namespaces/a/deployments", ("deployments", "a", None));
         check_followed("/api/v1/watch/namespaces/a/pods/b", ("pods", "a", Some("metadata.name=b")));
@@ -181,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_what_a_path_names() {
+    fn resolves_paths_to_targets() {
         check("/api/v1/configmaps", Some(("configmaps", "", "", "")));
         check("/api/v1/namespaces/a/configmaps", Some(("configmaps", "", "a", "")));
         check("/api/v1/namespaces/a/configmaps/b", Some(("configmaps", "", "a", "b")));

@@ -1,5 +1,6 @@
-//! Label and field selectors of a request, applied to records without parsing them.
-//! Spec: <https://kubernetes.io/docs/concepts/overview/working-with-objects/labels/#label-selectors>.
+//! A request's label and field selectors, evaluated on records without parsing their bodies.
+//!
+//! See <https://kubernetes.io/docs/concepts/overview/working-with-objects/labels/#label-selectors>.
 
 use std::sync::Arc;
 
@@ -11,26 +12,26 @@ use store::{Record, Scope};
 
 use crate::{http::query::Query, object, status::ApiError};
 
-/// Requirements of a request's label and field selectors together. Each is evaluated for every object and every event.
+/// Maximum number of label and field requirements combined. Each is evaluated for every object and event.
 const REQUIREMENTS_MAX: usize = 100;
 
-/// Which objects of a collection are wanted.
+/// The objects of a collection that a request selects.
 #[derive(Clone, Debug)]
 pub struct Selection {
-    /// Keys it is confined to: the collection, or the one key that the field selector names.
+    /// The keys to scan: the collection, or the single key named by the field selector.
     pub scope: Scope,
     labels: Option<Labels>,
     fields: Option<Fields>,
-    /// Whether the store may not know a field that is asked for: that of another version, or one that the definition named later.
-    /// Records then have to be `conversion::restored` before it can be said whether they are wanted.
+    /// Whether a selected field may be missing from stored records, because it belongs to another version or was added
+    /// to the CRD later. Records must then be converted before they are matched.
     pub is_late: bool,
 }
 
 impl Selection {
-    /// Reads `labelSelector` and `fieldSelector`; a field selector may narrow the scope to one name or namespace.
+    /// Parses `labelSelector` and `fieldSelector`. A field selector may narrow the scope to one name or namespace.
     ///
     /// # Errors
-    /// 400 where one is malformed or names a field the kind does not offer.
+    /// 400 if a selector is malformed or uses an unsupported field.
     pub fn of(kind: &'static Kind, namespace: &str, query: &Query) -> Result<Self, ApiError> {
         let labels = query.get("labelSelector").map(Labels::parse).transpose().map_err(bad)?;
         let fields = query.get("fieldSelector").map(|text| fields(kind, text)).transpose()?;
@@ -58,26 +59,26 @@ impl Selection {
         Ok(Self { scope: Scope { prefix, index }, labels, fields, is_late })
     }
 
-    /// Everything of a collection.
+    /// Selects a whole collection.
     #[must_use]
     pub fn all(kind: &'static Kind, namespace: &str) -> Self {
         let scope = Scope { prefix: object::prefix(kind, namespace), index: None };
         Self { scope, labels: None, fields: None, is_late: false }
     }
 
-    /// Is it everything in its scope?
+    /// Returns whether everything in the scope is selected.
     #[must_use]
     pub fn is_all(&self) -> bool {
         self.labels.is_none() && self.fields.is_none()
     }
 
-    /// The same without what [`Self::is_late`] is about.
+    /// Returns the selection without its field selector, for matching records before conversion.
     #[must_use]
     pub fn early(&self) -> Self {
         Self { fields: None, is_late: false, ..self.clone() }
     }
 
-    /// Is this record wanted?
+    /// Returns whether the record is selected.
     #[must_use]
     pub fn takes(&self, record: &Record) -> bool {
         self.labels.as_ref().is_none_or(|labels| labels.matches(&record.labels))
@@ -89,7 +90,7 @@ fn bad(error: impl std::fmt::Display) -> ApiError {
     ApiError::bad_request(error.to_string())
 }
 
-/// Parses a field selector and turns its labels into those of the store.
+/// Parses a field selector and maps its field labels to the stored ones.
 fn fields(kind: &'static Kind, text: &str) -> Result<Fields, ApiError> {
     let mut fields = Fields::parse(text).map_err(bad)?;
     fields.check(|label| stored_label(kind, label).is_some()).map_err(bad)?;
@@ -109,7 +110,7 @@ fn stored_label(kind: &'static Kind, label: &str) -> Option<&'static str> {
     }
 }
 
-/// The index pair a selector asks for, where the kind has an index of that field.
+/// Returns the index name and value to scan, if the selector matches an indexed field exactly.
 fn indexed(kind: &'static Kind, fields: &Fields) -> Option<(Arc<str>, Arc<str>)> {
     kind.stored().indexes.iter().find_map(|index| Some((index.name.into(), fields.exact(index.name)?.into())))
 }

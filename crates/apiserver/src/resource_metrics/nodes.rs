@@ -1,4 +1,4 @@
-//! Asks all nodes what they and their pods use, at most every few seconds however many want to know. Main type: [`Asked`].
+//! Fetches the resource usage of all nodes and their pods, and caches it for a few seconds for all clients.
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,24 +30,24 @@ use crate::{
     status::ApiError,
 };
 
-/// How long answers are good for.
+/// How long the usage is cached.
 const GOOD_FOR: Duration = Duration::from_secs(10);
 
-/// How long a node may take: it looks twice, a second apart, where nobody asked it before. Who takes longer is left out.
+/// Timeout for a node, after which it is omitted. On its first request a node takes two samples a second apart.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Nodes that are asked at once.
+/// Number of nodes to query concurrently.
 const AT_ONCE: usize = 64;
 
-/// Where a node tells it.
+/// The kubelet API path.
 const PATH: &str = "/stats/usage";
 
 impl Asked {
-    /// What nodes told lately; asks them where that is too long ago. Whoever comes meanwhile waits for the same answers.
+    /// Returns the cached usage, fetching it if it is stale. Concurrent callers share one fetch.
     pub(super) async fn of_nodes(&self, shared: &ServerState) -> Result<Arc<Told>, ApiError> {
         let mut known = self.0.lock().await;
         if let Some((at, told)) = known.as_ref().filter(|(at, _)| at.elapsed() < GOOD_FOR) {
-            debug!(age = ?at.elapsed(), "what nodes use is known");
+            debug!(age = ?at.elapsed(), "using cached node usage");
             return Ok(told.clone());
         }
         let told = Arc::new(ask(shared).await?);
@@ -61,13 +61,13 @@ async fn ask(shared: &ServerState) -> Result<Told, ApiError> {
     let view = shared.storage.read(Freshness::Any).await?;
     let prefix = object::prefix(&NODE, "");
     let nodes = view.range(&prefix, None).map(|record| object::decode(record));
-    // Of a node that is known to be silent nobody waits for an answer.
+    // Do not wait for nodes that are known to be unreachable.
     let heard = |node: &Value| condition::of(node, "Ready").is_none_or(|ready| text(ready, "/status") != "Unknown");
     let names: Vec<String> = nodes.filter(heard).map(|node| meta::name(&node).to_owned()).collect();
     let told = stream::iter(names).map(|node| async {
         let told =
-            timeout(PATIENCE, of_node(&*kubelets, &node)).await.unwrap_or_else(|_| Err("no answer in time".into()));
-        told.inspect_err(|why| debug!(%node, %why, "what a node uses is not known")).ok().map(|told| (node, told))
+            timeout(PATIENCE, of_node(&*kubelets, &node)).await.unwrap_or_else(|_| Err("timed out".into()));
+        told.inspect_err(|why| debug!(%node, %why, "cannot fetch node usage")).ok().map(|told| (node, told))
     });
     Ok(Told(told.buffer_unordered(AT_ONCE).filter_map(std::future::ready).collect().await))
 }
@@ -83,12 +83,13 @@ async fn of_node(kubelets: &dyn Kubelets, node: &str) -> Result<OfNode, String> 
 }
 
 impl Told {
-    /// Of a Node.
+    /// Returns the usage of a Node.
     pub(super) fn node(&self, record: &Record) -> Option<Value> {
         Some(self.0.get(object::name_of(&record.key))?.itself.clone()).filter(Value::is_object)
     }
 
-    /// Of a Pod, by the node that it is bound to: another may still know one of that name.
+    /// Returns the usage of a Pod from the node that it is bound to. Another node may still report an older pod with
+    /// the same name.
     pub(super) fn pod(&self, record: &Record) -> Option<Value> {
         let at = api::key::parse(&record.key)?;
         let (_, node) = record.fields.iter().find(|(name, _)| **name == *"spec.nodeName")?;

@@ -1,5 +1,5 @@
-//! Encodings made once and shared: what a watch event, a Table row or a metadata view looks like on the wire.
-//! First in, first out, bounded by bytes: an encoding is wanted by all watchers at once and hardly ever again.
+//! A shared cache of encoded watch events, Table rows and metadata views. Eviction is FIFO and bounded by bytes,
+//! because all watchers need an encoding at about the same time and rarely again.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -9,39 +9,40 @@ use store::{Key, Revision};
 
 use crate::http::accept::Format;
 
-/// What an entry costs beside its bytes: two keys and two table slots.
+/// Memory used by an entry in addition to its bytes: two keys and two table slots.
 const ENTRY_OVERHEAD: usize = 256;
 
-/// Entries larger than this are made anew each time: few of them would push out everything else.
+/// Larger encodings are not cached, because a few of them would evict everything else.
 const MAX_ENTRY_BYTES: usize = 1 << 20;
 
-/// What is encoded.
+/// The representation that is encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Form {
     /// A watch event of this type.
     Event(&'static str),
-    /// The rows of a Table; the parameter says what comes along with the cells.
+    /// Table rows. The parameter selects what is included with the cells.
     Row(u8),
-    /// An object by itself.
+    /// A plain object.
     Object,
 }
 
-/// Names one encoding.
+/// Identifies one encoding.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct CacheKey {
-    /// The record.
+    /// The store key of the record.
     pub key: Key,
-    /// Its revision, or that of its deletion.
+    /// The revision of the record or of its deletion.
     pub revision: Revision,
-    /// Served version: the address of its row. A custom kind has another row with each schema.
+    /// The served version, as the address of its `Kind`. A custom resource gets a new `Kind` whenever its schema
+    /// changes.
     pub kind: usize,
-    /// What is encoded.
+    /// The representation.
     pub form: Form,
-    /// How.
+    /// The wire format.
     pub format: Format,
 }
 
-/// Encodings by what they encode.
+/// A byte-bounded FIFO cache of encodings.
 #[derive(Debug)]
 pub struct Cache {
     inner: Mutex<Inner>,
@@ -56,13 +57,13 @@ struct Inner {
 }
 
 impl Cache {
-    /// Holds at most `max_bytes`.
+    /// Creates a cache that holds at most `max_bytes`.
     #[must_use]
     pub fn new(max_bytes: usize) -> Self {
         Self { inner: Mutex::default(), max_bytes }
     }
 
-    /// The encoding, made if it is not there.
+    /// Returns the cached encoding, calling `make` on a miss.
     pub fn get(&self, key: CacheKey, make: impl FnOnce() -> Bytes) -> Bytes {
         if let Some(bytes) = self.inner.lock().entries.get(&key) {
             return bytes.clone();
@@ -100,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn forgets_the_oldest_past_its_bytes() {
+    fn evicts_oldest_when_over_capacity() {
         let cache = Cache::new(2 * (ENTRY_OVERHEAD + 10));
         for revision in 0..3 {
             cache.get(key(revision), || Bytes::from(vec![0; 10]));

@@ -1,4 +1,4 @@
-//! gzip for large answers, where the client takes it.
+//! Compresses large responses with gzip if the client accepts it.
 
 use std::io::Write;
 
@@ -9,26 +9,26 @@ use http::{HeaderValue, Response, header};
 
 use crate::{http::body::ReplyBody, request::head::Head};
 
-/// Answers below this are sent as they are, as upstream has it.
+/// Smaller responses are not compressed, as upstream.
 const MIN_BYTES: usize = 128 << 10;
 
-/// Fast: a list is read once.
+/// Favors speed, because each response is read only once.
 const LEVEL: Compression = Compression::fast();
 
-/// Does the client take it?
+/// Returns whether the client accepts gzip.
 pub(crate) fn wanted(head: &Head) -> bool {
     let accepted = head.text(header::ACCEPT_ENCODING).unwrap_or_default();
     accepted.split(',').any(|e| e.split(';').next().is_some_and(|name| name.trim() == "gzip"))
 }
 
-/// Says of an answer that its body is compressed.
+/// Sets the headers of a compressed response.
 pub(crate) fn told(mut response: Response<ReplyBody>) -> Response<ReplyBody> {
     response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
     response
 }
 
-/// Compresses a large answer that is not a watch.
+/// Compresses a large response, unless it is a watch.
 pub(crate) fn maybe(head: &Head, response: Response<ReplyBody>) -> Response<ReplyBody> {
     if !wanted(head) || head.query.flag("watch") {
         return response;
@@ -38,7 +38,7 @@ pub(crate) fn maybe(head: &Head, response: Response<ReplyBody>) -> Response<Repl
         ReplyBody::Full(bytes) if bytes.len() < MIN_BYTES => {
             return Response::from_parts(parts, ReplyBody::Full(bytes));
         }
-        // In the form that its author gave it.
+        // Proxied bodies are passed through unchanged.
         ReplyBody::Relayed(_) => return Response::from_parts(parts, body),
         ReplyBody::Full(bytes) => ReplyBody::Full(whole(&bytes)),
         ReplyBody::Stream(chunks) => ReplyBody::Stream(zipped(chunks)),
@@ -50,14 +50,14 @@ fn encoder() -> GzEncoder<Vec<u8>> {
     GzEncoder::new(Vec::new(), LEVEL)
 }
 
-/// A whole body.
+/// Compresses a complete body.
 pub(crate) fn whole(bytes: &[u8]) -> Bytes {
     let mut encoder = encoder();
     encoder.write_all(bytes).expect("writing into memory does not fail");
     encoder.finish().expect("writing into memory does not fail").into()
 }
 
-/// Chunk by chunk, as they come.
+/// Compresses a stream chunk by chunk.
 fn zipped(chunks: stream::BoxStream<'static, Bytes>) -> stream::BoxStream<'static, Bytes> {
     let zip = stream::unfold((chunks, Some(encoder())), |(mut chunks, encoder)| async move {
         let mut encoder = encoder?;
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_stream_unzips_to_what_it_was() {
+    async fn compressed_stream_round_trips() {
         let chunks: Vec<Bytes> = (0..100u32).map(|i| Bytes::from(i.to_string().repeat(1000))).collect();
         let expect: Vec<u8> = chunks.concat();
         let zipped: Vec<Bytes> = zipped(stream::iter(chunks).boxed()).collect().await;

@@ -1,6 +1,6 @@
-//! JSON as people read it, for browsers, `curl` and those who ask with `?pretty=true`. Main item: [`maybe`].
+//! Pretty-prints JSON for browsers, `curl` and requests with `?pretty=true`.
 //!
-//! The finished bytes are spread out as they go by, so that nothing is parsed, and other clients pay nothing.
+//! The encoded bytes are indented as they stream, so nothing is parsed and other clients pay no cost.
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -8,17 +8,17 @@ use http::{Response, header};
 
 use crate::{http::body::ReplyBody, request::head::Head};
 
-/// What programs begin their `User-Agent` with that people look at the answers of.
+/// `User-Agent` prefixes of clients whose output people read.
 const PEOPLE: &[&str] = &["curl", "Wget", "Mozilla/5.0"];
 
-/// Indents an answer in JSON for those who want it; events of a watch stay lines.
+/// Indents a JSON response if the client wants it. Watch events stay on one line each.
 pub(crate) fn maybe(head: &Head, response: Response<ReplyBody>) -> Response<ReplyBody> {
     if wanted(head) && !head.query.flag("watch") { always(response) } else { response }
 }
 
 fn wanted(head: &Head) -> bool {
     if let Some(word) = head.query.get("pretty") {
-        // As Go reads a bool.
+        // The values that Go parses as true.
         return matches!(word, "1" | "t" | "T" | "true" | "TRUE" | "True");
     }
     let program = head.text(header::USER_AGENT).unwrap_or_default();
@@ -26,7 +26,7 @@ fn wanted(head: &Head) -> bool {
         || head.text(header::ACCEPT).is_some_and(|accept| accept.contains(";pretty=1"))
 }
 
-/// Indents an answer in JSON for everybody.
+/// Indents a JSON response unconditionally.
 pub(crate) fn always(response: Response<ReplyBody>) -> Response<ReplyBody> {
     let media = response.headers().get(header::CONTENT_TYPE);
     if media.is_none_or(|media| !media.as_bytes().starts_with(b"application/json")) {
@@ -42,11 +42,11 @@ pub(crate) fn always(response: Response<ReplyBody>) -> Response<ReplyBody> {
     })
 }
 
-/// Where in a text of JSON it is.
+/// The state of the streaming indenter.
 #[derive(Default)]
 struct Indent {
     depth: usize,
-    /// After the opening of a list or object, before it is known whether it is empty.
+    /// Set after `{` or `[`, until it is known whether the container is empty.
     opened: bool,
     within_string: bool,
     escaped: bool,
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn says_the_same_on_more_lines() {
+    fn output_matches_pretty_printed_json() {
         check(&json!({}));
         check(&json!([[], {}, [[1]], "a", null]));
         check(&json!({ "a": { "b": [1, 2], "c": {} }, "d\\": "e\"{[,:\\", "f": "\\\\" }));

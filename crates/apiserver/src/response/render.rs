@@ -1,5 +1,5 @@
-//! Writes answers in the negotiated format. Plain JSON of a stored object is spliced, never parsed; other formats of
-//! what is listed or watched are made once and shared.
+//! Renders responses in the negotiated format. A stored object's JSON is copied without parsing. Other encodings of
+//! listed or watched objects are cached and shared.
 
 use std::sync::Arc;
 
@@ -25,30 +25,30 @@ pub mod list;
 mod protobuf;
 pub mod table;
 
-/// Bytes made at a time of a larger one. The HTTP library keeps up to 16 pieces ready for a slow client, so that this bounds
-/// what a list under way takes.
+/// Chunk size for large responses. The HTTP library buffers up to 16 chunks for a slow client, so this bounds the
+/// memory of a list in progress.
 const CHUNK_BYTES: usize = 8 << 10;
 
-/// What a rendering depends on beside the object.
+/// The per-request settings for rendering objects.
 #[derive(Clone, Debug)]
 pub struct Renderer {
-    /// Encodings made before.
+    /// The shared encoding cache.
     pub cache: Arc<Cache>,
-    /// The row of what is answered with.
+    /// The kind of the objects in the response.
     pub kind: &'static Kind,
     /// The negotiated format.
     pub format: Format,
-    /// What rows of a Table carry beside their cells.
+    /// What Table rows include in addition to their cells.
     pub include: table::Include,
-    /// Ages in Tables are told as of then: the time of the request, or of a watch's event.
+    /// The reference time for ages in Tables: the time of the request or of the watch event.
     pub now: Timestamp,
 }
 
 impl Renderer {
-    /// For one request.
+    /// Creates the renderer for a request.
     ///
     /// # Errors
-    /// 400 for an `includeObject` that is none.
+    /// 400 for an invalid `includeObject`.
     pub fn new(
         cache: &Arc<Cache>,
         kind: &'static Kind,
@@ -60,14 +60,14 @@ impl Renderer {
         Ok(Self { cache: Arc::clone(cache), kind, format, include, now })
     }
 
-    /// Is the stored form what the client gets, byte by byte?
+    /// Returns whether the stored bytes can be sent unchanged.
     fn verbatim(&self) -> bool {
         let stored = self.kind.storage.as_ref().is_some_and(|s| s.other.is_none());
         let has_changed = self.kind.hooks.custom.is_some_and(|custom| custom.has_changed);
         stored && !has_changed && self.format == Format::default()
     }
 
-    /// One object.
+    /// Renders one object.
     #[must_use]
     pub fn object(&self, object: &Object) -> Bytes {
         match object {
@@ -86,7 +86,7 @@ impl Renderer {
         }
     }
 
-    /// The bytes of a record at a revision, as an item of a list or event.
+    /// Appends a record at `revision` as a list item or event object.
     fn item(&self, record: &Arc<Record>, revision: Revision, out: &mut Vec<u8>) {
         if self.verbatim() {
             return record.body.render_into(revision, out);
@@ -106,31 +106,31 @@ impl Renderer {
     }
 }
 
-/// A Status stays a Status, whatever the kind asked for.
+/// Returns whether `object` is of the requested kind. Other objects, such as a Status, are rendered as they are.
 fn is_kind(kind: &Kind, object: &Value) -> bool {
     object["kind"] == kind.kind
 }
 
-/// `PartialObjectMetadata` of an object.
+/// Returns the `PartialObjectMetadata` of an object.
 #[must_use]
 pub fn partial(object: &Value) -> Value {
     json!({ "kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": object["metadata"] })
 }
 
-/// Writes a value.
+/// Encodes a value.
 ///
 /// # Panics
-/// In protobuf, for what is of no built-in kind, which nothing served is. Else never: a [`Value`] can be written both ways.
+/// If a value that is not of a built-in kind is encoded as protobuf. Negotiation rules that out.
 #[must_use]
 pub fn encode(encoding: Encoding, value: &Value) -> Bytes {
     match encoding {
         Encoding::Json => serde_json::to_vec(value).expect("a Value is always JSON").into(),
         Encoding::Yaml => serde_saphyr::to_string(value).expect("a Value is always YAML").into(),
-        Encoding::Protobuf => api::protobuf::encode(value).expect("what is served is of a built-in kind").into(),
+        Encoding::Protobuf => api::protobuf::encode(value).expect("only built-in kinds are served as protobuf").into(),
     }
 }
 
-/// `metadata` of a list.
+/// Returns the `metadata` of a list.
 fn list_metadata(items: &Items) -> Value {
     let mut metadata = json!({ "resourceVersion": items.revision.0.to_string() });
     if !items.continue_token.is_empty() {

@@ -1,4 +1,5 @@
-//! Fills in the addresses and ports that a Service lacks, and checks those it names. The words are upstream's.
+//! Allocates the addresses and ports that a Service lacks, and validates those it specifies. Error messages match
+//! upstream.
 
 use std::collections::BTreeMap;
 
@@ -21,12 +22,12 @@ fn full(what: &str) -> ApiError {
     ApiError::internal(format!("failed to allocate a {what}: range is full"))
 }
 
-/// Whether a claim may be taken by this Service.
+/// Returns whether the claim is unheld or already held by `owner`.
 fn free(view: &View, claim: &str, owner: &str) -> bool {
     view.claim(claim).is_none_or(|holder| &**holder == owner)
 }
 
-/// An address for every family that has none.
+/// Allocates an address for each IP family that has none.
 pub(super) fn addresses(pools: &Pools, view: &View, old: Option<&Value>, new: &mut Value) -> Result<(), ApiError> {
     if !fields::needs_cluster_ip(new) || fields::is_headless(new) {
         return Ok(());
@@ -61,7 +62,7 @@ fn check_named(pools: &Pools, view: &View, old: Option<&Value>, new: &Value) -> 
     refuse(new, errors)
 }
 
-/// A port of the nodes for every port that is to have one. Ports of one number, for TCP and UDP, are given the same.
+/// Allocates a node port for each port that needs one. TCP and UDP ports with the same number share a node port.
 pub(super) fn node_ports(pools: &Pools, view: &View, old: Option<&Value>, new: &mut Value) -> Result<(), ApiError> {
     if !fields::needs_node_ports(new) {
         return Ok(());
@@ -99,7 +100,7 @@ pub(super) fn node_ports(pools: &Pools, view: &View, old: Option<&Value>, new: &
     Ok(())
 }
 
-/// Node ports that are named, by the Service's own port.
+/// Returns the explicitly set node ports, keyed by Service port.
 fn named(ports: &[Value]) -> BTreeMap<i64, i64> {
     let pairs = ports.iter().map(|port| (number(port, "port"), number(port, "nodePort")));
     pairs.filter(|(_, node_port)| *node_port != 0).collect()
@@ -134,7 +135,7 @@ fn refusal(pools: &Pools, view: &View, service: &Value, port: i64, protocol: &st
     taken.then(|| "provided port is already allocated".to_owned())
 }
 
-/// A port at which load balancers ask a node whether it has endpoints.
+/// Allocates the node port on which load balancers check whether a node has endpoints.
 pub(super) fn health_check_port(
     pools: &Pools,
     view: &View,

@@ -1,44 +1,44 @@
-//! What can be given out: ranges of addresses, and of node ports. Main type: [`Pools`]. Of a family the first range that has room is taken.
+//! The address and node port ranges to allocate from. Within an IP family, the first range with a free value is used.
 //!
-//! Both have a lower band for those who ask for a value by name, so that drawn ones seldom are in their way.
+//! Each range has a lower band for explicitly requested values, so that random allocations rarely collide with them.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Smallest lower band of a range; ranges of up to as many values have none.
+/// Minimum size of the lower band. Ranges of this size or smaller have no lower band.
 const BAND_MIN: u128 = 16;
 
-/// Largest lower band of addresses, and its part of the range.
+/// Maximum size of the lower band for addresses, and the divisor of the range size.
 const ADDRESS_BAND: (u128, u128) = (256, 16);
 
-/// Largest lower band of node ports, and its part of the range.
+/// Maximum size of the lower band for node ports, and the divisor of the range size.
 const PORT_BAND: (u128, u128) = (128, 32);
 
-/// Values looked at in one draw before the range counts as full.
+/// Number of values to try in a band before it is considered full.
 const LOOKS: u128 = 65_536;
 
-/// See the file's head.
+/// The Service address ranges and the node port range.
 #[derive(Clone, Debug)]
 pub struct Pools {
     addresses: Vec<Range>,
     ports: Range,
-    /// As messages tell the range of node ports.
+    /// The node port range as shown in error messages.
     pub(super) ports_text: String,
 }
 
-/// A range as an operator wrote it, which cannot work.
+/// A configured range is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{value} is not a usable range: {why}")]
 pub struct PoolError {
-    /// What was given.
+    /// The configured value.
     pub value: String,
-    /// What is wrong with it.
+    /// The reason that it is invalid.
     pub why: &'static str,
 }
 
-/// Consecutive values, of which the first `band` are given only to those who name them while others are free.
+/// A range of consecutive values. The first `band` values are allocated at random only if the rest are in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Range {
-    /// Whether the values are IPv4 addresses (or ports).
+    /// True for IPv4 addresses and for ports.
     four: bool,
     first: u128,
     count: u128,
@@ -46,24 +46,24 @@ pub(super) struct Range {
 }
 
 impl Pools {
-    /// From ranges in CIDR notation, the primary family first, and a range of ports such as `30000-32767`.
+    /// Parses CIDR ranges (primary family first) and a port range such as `30000-32767`.
     ///
     /// # Errors
-    /// The first range that cannot work.
+    /// Fails on the first invalid range.
     pub fn new(ranges: &[String], ports: &str) -> Result<Self, PoolError> {
         let addresses = ranges.iter().map(|range| Range::of_addresses(range)).collect::<Result<Vec<_>, _>>()?;
         let error = |why| PoolError { value: ports.to_owned(), why };
-        let (first, last) = ports.split_once('-').ok_or_else(|| error("give two ports with a dash between"))?;
+        let (first, last) = ports.split_once('-').ok_or_else(|| error("expected two ports separated by a dash"))?;
         let port = |text: &str| text.parse::<u16>().ok().filter(|port| *port != 0).map(u128::from);
-        let (first, last) = port(first).zip(port(last)).ok_or_else(|| error("ports are from 1 to 65535"))?;
+        let (first, last) = port(first).zip(port(last)).ok_or_else(|| error("ports must be between 1 and 65535"))?;
         if last < first {
-            return Err(error("the first port is above the last"));
+            return Err(error("the first port is greater than the last"));
         }
         let families = addresses.iter().filter(|range| range.four).count();
         if addresses.is_empty() || families > 1 || addresses.len() - families > 1 {
             return Err(PoolError {
                 value: ranges.join(","),
-                why: "give one range of each family at most, and one at least",
+                why: "specify at least one range, and at most one per IP family",
             });
         }
         Ok(Self {
@@ -73,7 +73,7 @@ impl Pools {
         })
     }
 
-    /// The same with more ranges of addresses; those that cannot work are left out.
+    /// Returns a copy with additional address ranges. Invalid ranges are skipped.
     pub(super) fn with(&self, more: &[String]) -> Self {
         let mut pools = self.clone();
         for range in more.iter().filter_map(|range| Range::of_addresses(range).ok()) {
@@ -84,7 +84,7 @@ impl Pools {
         pools
     }
 
-    /// Families of the ranges, the primary one first.
+    /// Returns the IP families of the ranges, primary family first.
     #[must_use]
     pub fn families(&self) -> Vec<&'static str> {
         let mut families: Vec<_> =
@@ -95,17 +95,15 @@ impl Pools {
         families
     }
 
-    /// Whether an address is of one of the ranges.
     pub(super) fn has_address(&self, ip: IpAddr) -> bool {
         self.addresses.iter().any(|range| range.four == ip.is_ipv4() && range.has(number(ip)))
     }
 
-    /// Whether a port is of the range.
     pub(super) fn has_port(&self, port: i64) -> bool {
         u128::try_from(port).is_ok_and(|port| self.ports.has(port))
     }
 
-    /// An address that is free, drawn from a random number.
+    /// Returns a free address, starting the search at `random`.
     pub(super) fn allocate_address(&self, four: bool, random: u64, free: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
         let address = |value: u128| match four {
             true => IpAddr::V4(Ipv4Addr::from(u32::try_from(value).unwrap_or_default())),
@@ -115,7 +113,7 @@ impl Pools {
         ranges.find_map(|range| range.draw(random, |value| free(address(value)))).map(address)
     }
 
-    /// A port that is free, drawn from a random number.
+    /// Returns a free port, starting the search at `random`.
     pub(super) fn allocate_port(&self, random: u64, free: impl Fn(i64) -> bool) -> Option<i64> {
         let port = |value: u128| i64::try_from(value).unwrap_or_default();
         self.ports.draw(random, |value| free(port(value))).map(port)
@@ -135,7 +133,7 @@ impl Range {
         Self { four, first, count, band }
     }
 
-    /// All but the first address, and the last of an IPv4 range.
+    /// Parses a CIDR range. Excludes the first address, and for IPv4 also the last.
     fn of_addresses(text: &str) -> Result<Self, PoolError> {
         let error = |why| PoolError { value: text.to_owned(), why };
         let (address, bits) = api::address::range(text).map_err(error)?;
@@ -154,7 +152,7 @@ impl Range {
         value >= self.first && value - self.first < self.count
     }
 
-    /// The upper band from a random place on, then the lower one.
+    /// Searches the upper band from a random offset, then the lower band.
     fn draw(&self, random: u64, free: impl Fn(u128) -> bool) -> Option<u128> {
         let bands = [(self.first + self.band, self.count - self.band), (self.first, self.band)];
         bands.into_iter().filter(|(_, count)| *count > 0).find_map(|(first, count)| {
@@ -173,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn bands_are_those_of_kubernetes() {
+    fn bands_match_kubernetes() {
         let check = |range: &str, first: &str, count: u128, band: u128| {
             let range = Range::of_addresses(range).expect("a range");
             let expect = number(first.parse().expect("an address"));
@@ -188,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn draws_from_the_upper_band_until_it_is_full() {
+    fn allocates_from_upper_band_first() {
         let pools = pools("10.0.0.0/24", "30000-30099").expect("ranges");
         let text = |ip: Option<IpAddr>| ip.map(|ip| ip.to_string()).unwrap_or_default();
         assert_eq!(text(pools.allocate_address(true, 0, |_| true)), "10.0.0.17");
@@ -201,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn goes_on_in_the_next_range_of_the_family() {
+    fn falls_back_to_next_range_of_family() {
         let more = ["fd00::/112", "10.1.0.0/30", "10.0.0.0/30", "nonsense"].map(str::to_owned);
         let pools = pools("10.0.0.0/30", "1-2").expect("ranges").with(&more);
         assert_eq!((pools.families(), pools.addresses.len()), (vec!["IPv4", "IPv6"], 3));
@@ -211,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_cannot_work() {
+    fn rejects_invalid_ranges() {
         for (range, ports) in
             [("10.0.0.0", "1-2"), ("10.0.0.0/32", "1-2"), ("10.0.0.0/24", "2-1"), ("10.0.0.0/24", "x")]
         {

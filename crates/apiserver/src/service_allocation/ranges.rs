@@ -1,5 +1,6 @@
-//! The ranges that Services' addresses come from just now: those of the cluster, then those of ServiceCIDRs that are ready. Main type:
-//! [`Ranges`]. Spec: <https://kubernetes.io/docs/tasks/network/extend-service-ip-ranges/>.
+//! The current Service address ranges: the cluster's configured ranges, then those of ready ServiceCIDRs.
+//!
+//! See <https://kubernetes.io/docs/tasks/network/extend-service-ip-ranges/>.
 
 use std::{borrow::Cow, net::IpAddr, sync::Arc};
 
@@ -10,16 +11,16 @@ use store::{Guard, Record, View};
 use super::Pools;
 use crate::object;
 
-/// See the file's head.
+/// The configured ranges together with the ready ServiceCIDRs.
 pub(super) struct Ranges<'a> {
     own: &'a Pools,
-    /// With what others add.
+    /// The configured pools extended with the ServiceCIDRs.
     pub(super) pools: Cow<'a, Pools>,
     added: Vec<(Arc<Record>, Vec<String>)>,
 }
 
 impl<'a> Ranges<'a> {
-    /// As of this view.
+    /// Reads the ready ServiceCIDRs from `view`.
     pub(super) fn of(own: &'a Pools, view: &View) -> Self {
         let prefix = object::prefix(&SERVICE_CIDR, "");
         let added = view.range(&prefix, None).filter_map(|record| {
@@ -33,8 +34,8 @@ impl<'a> Ranges<'a> {
         Self { own, pools, added }
     }
 
-    /// What must still hold when these addresses are taken. Who lets a range go looks whether anybody has addresses of it: there must be
-    /// none that it cannot see.
+    /// Returns preconditions on the ServiceCIDRs that contain these addresses. A ServiceCIDR is only removed after a
+    /// check for allocated addresses, and that check must not miss a concurrent allocation.
     pub(super) fn guards<'b>(&self, taken: impl Iterator<Item = &'b str>) -> Vec<Guard> {
         let foreign = taken.filter_map(|ip| ip.parse::<IpAddr>().ok()).filter(|ip| !self.own.has_address(*ip));
         let holder = |ip: IpAddr| {

@@ -17,24 +17,22 @@ use store::View;
 
 use crate::object;
 
-/// A group and version that another server answers for.
+/// A group version that is served by an extension API server.
 #[derive(Debug)]
 pub(crate) struct Remote {
-    /// The group.
     pub(crate) group: String,
-    /// The version.
     pub(crate) version: String,
     pub(crate) name: String,
     pub(crate) spec: Value,
     pub(crate) authority: Vec<u8>,
 }
 
-/// All of them, as of a moment ago.
+/// A recent snapshot of the APIServices that are backed by extension servers.
 #[derive(Debug, Default)]
 pub struct Registry(pub(crate) ArcSwap<Vec<Arc<Remote>>>);
 
 impl Registry {
-    /// Who answers for a path, if it is not this server.
+    /// Returns the extension server that serves a path, if any.
     pub(crate) fn of(&self, segments: &[String]) -> Option<Arc<Remote>> {
         let [root, group, version, ..] = segments else { return None };
         let all = self.0.load();
@@ -42,7 +40,7 @@ impl Registry {
         found.cloned()
     }
 
-    /// Goes by the APIServices of this state.
+    /// Rebuilds the registry from the APIServices in `view`.
     pub(crate) fn refresh(&self, view: &View) {
         let known = self.0.load();
         let prefix = object::prefix(&API_SERVICE, "");

@@ -1,7 +1,7 @@
-//! Which kinds are served now, definitions included, and the documents about them. Main types: [`Served`] and [`Catalogs`].
+//! The kinds that are currently served, including custom resources, and their cached discovery and OpenAPI documents.
 //!
-//! The catalog follows this node's store. Who asks for a kind that is unknown has the newest state looked at first, so that whoever
-//! was told that a definition is established may use it at once, through any node.
+//! The catalog follows this node's store. A request for an unknown kind first refreshes it from the latest state, so a
+//! client that has seen a CRD become established can use it immediately through any node.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -30,21 +30,21 @@ use crate::{
     request::route::{self, Target},
 };
 
-/// Pause before definitions are followed anew after the store's watch ended.
+/// Delay before CRDs are watched again after the store watch ends.
 const RESTART: Duration = Duration::from_millis(200);
 
-/// A catalog and what was rendered of it.
+/// A catalog and the documents rendered from it.
 #[derive(Debug)]
 pub struct Served {
-    /// The kinds.
+    /// The served kinds.
     pub catalog: Arc<Catalog>,
-    /// Discovery in the aggregated form.
+    /// The aggregated discovery documents.
     pub(crate) aggregated: OnceLock<Aggregated>,
-    /// OpenAPI of all kinds in one document.
+    /// The OpenAPI v2 document.
     pub(crate) v2: Arc<documents::Whole>,
-    /// What other servers offer, the most wanted first, and what no kind here is of.
+    /// The group versions that are not in the catalog, such as those of extension servers, highest priority first.
     pub(crate) offers: Arc<Vec<Offer>>,
-    /// Names of definitions that are being deleted: nothing new is made of them.
+    /// The names of terminating CRDs. Objects of their kinds cannot be created.
     ending: Arc<[String]>,
 }
 
@@ -53,23 +53,23 @@ impl Served {
         Self { catalog, aggregated: OnceLock::new(), v2: Arc::default(), offers, ending }
     }
 
-    /// Whether the definition of a kind is being deleted.
+    /// Returns whether the kind's CRD is terminating.
     pub(crate) fn is_ending(&self, kind: &Kind) -> bool {
         !self.ending.is_empty() && self.ending.contains(&kind.group_resource())
     }
 }
 
-/// The newest of them.
+/// Holds the current catalog and publishes changes.
 #[derive(Debug)]
 pub struct Catalogs {
     now: ArcSwap<Served>,
     seen: Mutex<Seen>,
     changed: watch::Sender<Arc<Catalog>>,
-    /// OpenAPI of each group version, kept while its kinds stay.
+    /// The OpenAPI v3 document of each group version, cached until its kinds change.
     pub(crate) v3: documents::Pieces,
 }
 
-/// One that was compiled.
+/// A compiled CRD.
 #[derive(Debug)]
 struct Definition {
     key: store::Key,
@@ -90,7 +90,7 @@ impl Definition {
     }
 }
 
-/// What the newest catalog was made of.
+/// The revision and CRDs that the current catalog was built from.
 #[derive(Debug, Default)]
 struct Seen {
     at: Revision,
@@ -109,19 +109,19 @@ impl Catalogs {
         }
     }
 
-    /// What is served now.
+    /// Returns the current catalog and its documents.
     #[must_use]
     pub fn now(&self) -> Arc<Served> {
         self.now.load_full()
     }
 
-    /// The catalog, and each that follows it.
+    /// Subscribes to the current catalog and its changes.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<Arc<Catalog>> {
         self.changed.subscribe()
     }
 
-    /// Goes by the definitions of this state, unless a newer one was seen.
+    /// Rebuilds the catalog from the CRDs in `view`, unless a newer view has been applied.
     pub fn refresh(&self, view: &View) {
         let mut seen = self.seen.lock();
         if view.revision() < seen.at {
@@ -152,9 +152,9 @@ impl Catalogs {
         }
     }
 
-    /// Discovery tells of these from now on.
+    /// Replaces the group versions that discovery lists in addition to the catalog.
     pub(crate) fn tell(&self, offers: Vec<Offer>) {
-        // Both change what is served: one after the other.
+        // Serialize with `refresh`, which also replaces the served state.
         let _seen = self.seen.lock();
         let now = self.now.load();
         if *now.offers != offers {
@@ -164,24 +164,24 @@ impl Catalogs {
     }
 }
 
-/// The object or collection that a path names, as far as is known.
+/// Resolves a path with the current catalog.
 pub(crate) fn target(shared: &ServerState, segments: &[String]) -> Option<Target> {
     route::target(&shared.catalogs.now().catalog, segments)
 }
 
-/// Whether a path may name an object of a kind that is not known yet.
+/// Returns whether a path could refer to a kind that is not known yet.
 pub(crate) fn may_be_new(segments: &[String]) -> bool {
     segments.len() >= 4 && segments[0] == "apis"
 }
 
-/// The same as [`target`], by the newest definitions.
+/// Like [`target`], but first refreshes the catalog with a linearizable read.
 pub(crate) async fn newest_target(shared: &ServerState, segments: &[String]) -> Option<Target> {
     let view = shared.storage.read(Freshness::Linearizable).await.ok()?;
     shared.catalogs.refresh(&view);
     target(shared, segments)
 }
 
-/// Keeps the catalog equal to the store's definitions.
+/// Keeps the catalog in sync with the CRDs in the store.
 pub(crate) async fn follow(shared: Arc<ServerState>) {
     let scope = Scope { prefix: object::prefix(&CUSTOM_RESOURCE_DEFINITION, ""), index: None };
     loop {
@@ -202,15 +202,15 @@ pub(crate) async fn follow(shared: Arc<ServerState>) {
     }
 }
 
-/// What one offers, as discovery tells it.
+/// The discovery data of one group version.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Offer {
-    /// The group.
+    /// The API group.
     pub(crate) group: String,
-    /// The version.
+    /// The API version.
     pub(crate) version: String,
-    /// Its resources and their parts; `None` while it does not answer.
+    /// Resources and subresources, or `None` while the server is unavailable.
     pub(crate) resources: Option<Vec<Value>>,
-    /// What it says of them in OpenAPI, if it does.
+    /// The OpenAPI document, if the server has one.
     pub(crate) document: Option<Arc<Document>>,
 }

@@ -20,13 +20,13 @@ use crate::{
     version::GIT_VERSION,
 };
 
-/// A document in both forms, under the hash of the first.
+/// A document in JSON and protobuf, identified by the hash of the JSON.
 #[derive(Debug)]
 pub(crate) struct Document {
     pub(crate) path: String,
     pub(crate) json: Bytes,
     pub(crate) hash: String,
-    /// Made when somebody asks for it: few do, and the documents of some operators have megabytes.
+    /// Encoded lazily, because few clients request it and some operators' documents are megabytes long.
     protobuf: OnceLock<Bytes>,
 }
 
@@ -47,7 +47,7 @@ impl Document {
         self.protobuf.get_or_init(encode)
     }
 
-    /// In the form that the client takes; the `Content-Type` goes with it.
+    /// Returns the `Content-Type` and the bytes of the encoding that the client accepts.
     pub(crate) fn form(&self, head: &Head, protobuf: Protobuf) -> Result<(&'static str, &Bytes), ApiError> {
         let json = ("application/json", &self.json);
         let Some(accept) = head.text(header::ACCEPT).filter(|accept| !accept.is_empty()) else { return Ok(json) };
@@ -59,15 +59,15 @@ impl Document {
     }
 }
 
-/// The document of each group version, kept while its kinds stay as they are.
+/// Caches the document of each group version until its kinds change.
 #[derive(Debug, Default)]
 pub(crate) struct Pieces(Mutex<HashMap<(&'static str, &'static str), Piece>>);
 
-/// Kinds, and the document about them.
+/// The kinds of a group version and their document.
 type Piece = (Vec<&'static Kind>, Arc<Document>);
 
 impl Pieces {
-    /// All of them, by group and version.
+    /// Returns all documents, ordered by group and version.
     pub(crate) fn of(&self, catalog: &Catalog) -> Vec<Arc<Document>> {
         let mut kinds: BTreeMap<_, Vec<&'static Kind>> = BTreeMap::new();
         catalog.kinds().for_each(|kind| kinds.entry((kind.group, kind.version)).or_default().push(kind));
@@ -89,13 +89,13 @@ impl Pieces {
     }
 }
 
-/// The one document of all kinds, and its compressed forms.
+/// The OpenAPI v2 document for all kinds, and its compressed encodings.
 #[derive(Debug, Default)]
 pub(crate) struct Whole {
     pub(crate) document: OnceLock<Document>,
     pub(crate) zipped: [OnceLock<Bytes>; 2],
 }
 
-/// `/api` and `/apis` in the aggregated form, in both versions, each with its tag.
+/// The aggregated documents for `/api` and `/apis` in both versions, each with its `ETag`.
 #[derive(Debug)]
 pub(crate) struct Aggregated(pub(crate) [(Bytes, String); 4]);

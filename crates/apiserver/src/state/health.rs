@@ -1,24 +1,25 @@
-//! `/livez`, `/readyz` and `/healthz`: named checks, in the words Kubernetes has for them.
-//! Spec: <https://kubernetes.io/docs/reference/using-api/health-checks/>.
+//! `/livez`, `/readyz` and `/healthz`: named checks with upstream's output format.
+//!
+//! See <https://kubernetes.io/docs/reference/using-api/health-checks/>.
 
 use std::{fmt::Write, sync::Arc};
 
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 
-/// Answers `Err(why)` while something is not well.
+/// A health check. Returns `Err(reason)` while unhealthy.
 pub type Check = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
-/// Which of the three documents a check belongs to.
+/// The endpoints that include a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Probe {
-    /// Would a restart help?
+    /// Liveness: a failure means that a restart would help.
     Live,
-    /// Should requests come here?
+    /// Readiness: a failure means that requests should go elsewhere.
     Ready,
 }
 
-/// The checks of a server.
+/// A server's health checks.
 #[derive(Default)]
 pub struct Health {
     checks: RwLock<Vec<(&'static str, Probe, Check)>>,
@@ -30,22 +31,22 @@ impl std::fmt::Debug for Health {
     }
 }
 
-/// What a probe found.
+/// The result of running health checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// Is all well?
+    /// Whether all checks passed.
     pub ok: bool,
-    /// One line a check.
+    /// One line per check.
     pub text: String,
 }
 
 impl Health {
-    /// Adds a check; those of [`Probe::Live`] count for readiness too.
+    /// Adds a check. [`Probe::Live`] checks also count for readiness.
     pub fn add(&self, name: &'static str, probe: Probe, check: Check) {
         self.checks.write().push((name, probe, check));
     }
 
-    /// Runs the checks of a document, or the one of this name; `None` where there is none of this name.
+    /// Runs the checks of an endpoint, or only the named one. Returns `None` if there is no check with that name.
     pub async fn report(&self, document: &str, only: Option<&str>, excluded: &[&str]) -> Option<Report> {
         if only == Some("ping") {
             return Some(Report { ok: true, text: "ok".into() });
@@ -81,7 +82,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn tells_which_check_failed() {
+    async fn reports_failed_check() {
         check("livez", None, Some((true, "[+]ping ok\nlivez check passed"))).await;
         let failed = "[+]ping ok\n[-]storage failed: reason withheld\nreadyz check failed";
         check("readyz", None, Some((false, failed))).await;

@@ -6,10 +6,10 @@ use api::{
 };
 use serde_json::Value;
 
-/// See the file's head.
+/// The rules and selectors of a webhook, policy or binding.
 #[derive(Debug)]
 pub(crate) struct Matching {
-    /// Whether only the versions that its rules name are meant.
+    /// Whether `matchPolicy` is `Exact`.
     pub(crate) exact: bool,
     pub(crate) rules: Vec<Value>,
     pub(crate) excluded: Vec<Value>,

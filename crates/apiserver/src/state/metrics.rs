@@ -1,5 +1,6 @@
-//! Metrics of the API server, under upstream's names.
-//! Spec: <https://kubernetes.io/docs/reference/instrumentation/metrics/>.
+//! API server metrics, with upstream's names.
+//!
+//! See <https://kubernetes.io/docs/reference/instrumentation/metrics/>.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,7 +20,7 @@ use crate::{
 /// Upper bounds of the duration buckets, in seconds; a subset of upstream's.
 const BUCKETS: [f64; 10] = [0.001, 0.005, 0.025, 0.05, 0.1, 0.2, 0.6, 1.0, 5.0, 30.0];
 
-/// Labels of a request. All values come from tables, so their number is bounded.
+/// Request labels. All values come from static tables, so their cardinality is bounded.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Labels {
     verb: &'static str,
@@ -29,7 +30,7 @@ struct Labels {
     subresource: &'static str,
 }
 
-/// The same with the answer's code.
+/// Request labels with the response code.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Coded {
     code: u16,
@@ -40,7 +41,7 @@ struct Coded {
     subresource: &'static str,
 }
 
-/// What objectives are set for.
+/// Labels of the SLI duration metric.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Objective {
     component: &'static str,
@@ -52,7 +53,7 @@ struct Objective {
     subresource: &'static str,
 }
 
-/// As upstream's metrics tell a verb, and public rules ask for it.
+/// Returns the `verb` label as upstream spells it, which public alerting rules expect.
 fn told(verb: Verb) -> &'static str {
     match verb {
         Verb::Get => "GET",
@@ -67,7 +68,7 @@ fn told(verb: Verb) -> &'static str {
     }
 }
 
-/// How much of the cluster a request is about.
+/// Returns the `scope` label of a request.
 fn scope(target: &Target) -> &'static str {
     match (target.name.is_empty(), target.namespace.is_empty()) {
         (false, _) => "resource",
@@ -76,21 +77,21 @@ fn scope(target: &Target) -> &'static str {
     }
 }
 
-/// Minor version of Kubernetes that this server is of.
+/// The Kubernetes minor version that this server implements.
 const MINOR: u32 = 36;
 
-/// What pod security said of a pod or a workload.
+/// The result of a pod security evaluation of a pod or workload.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Judged<'a> {
     /// `enforce`, `audit` or `warn`.
     pub(crate) mode: &'static str,
-    /// By which it was judged.
+    /// The level and version that were evaluated.
     pub(crate) of: LevelVersion,
-    /// It breaks that.
+    /// Whether the object violates that level.
     pub(crate) denied: bool,
-    /// It was to be created.
+    /// Whether the operation is a create.
     pub(crate) is_new: bool,
-    /// It is no workload.
+    /// Whether the object is a pod rather than a workload.
     pub(crate) is_pod: bool,
     /// The subresource, or empty.
     pub(crate) part: &'a str,
@@ -107,7 +108,7 @@ struct Evaluation {
     subresource: String,
 }
 
-/// Counters of one server.
+/// The metrics of one API server.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Mutex<Registry>,
@@ -119,7 +120,7 @@ pub struct Metrics {
     evaluations: Family<Evaluation, Counter>,
 }
 
-/// Requests are bounded in two lanes.
+/// Labels of the in-flight gauge: `readOnly` or `mutating`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Lane {
     request_kind: &'static str,
@@ -138,29 +139,29 @@ impl Default for Metrics {
         let watches = Gauge::default();
         // The text format appends `_total` to a counter's name.
         registry.register("apiserver_request", "Requests by verb, resource and code", requests.clone());
-        registry.register("apiserver_request_duration_seconds", "Time to answer", durations.clone());
-        let help = "Time to answer what is no watch and no stream";
+        registry.register("apiserver_request_duration_seconds", "Request duration in seconds", durations.clone());
+        let help = "Request duration in seconds, excluding watches and streams";
         registry.register("apiserver_request_sli_duration_seconds", help, objectives.clone());
-        registry.register("apiserver_longrunning_requests", "Watches that are open", watches.clone());
+        registry.register("apiserver_longrunning_requests", "Open watches", watches.clone());
         let in_flight = Family::<Lane, Gauge>::default();
-        registry.register("apiserver_current_inflight_requests", "Requests being answered", in_flight.clone());
+        registry.register("apiserver_current_inflight_requests", "Requests in flight", in_flight.clone());
         let evaluations = Family::<Evaluation, Counter>::default();
-        registry.register("pod_security_evaluations", "Pods and workloads judged by pod security", evaluations.clone());
-        // Rules that compare the versions of a cluster's parts look for this name.
+        registry.register("pod_security_evaluations", "Pod security evaluations of pods and workloads", evaluations.clone());
+        // Alerting rules that compare component versions use this name.
         let build = Family::<[(&'static str, &'static str); 1], Gauge>::default();
         build.get_or_create(&[("git_version", GIT_VERSION)]).set(1);
-        registry.register("kubernetes_build_info", "The version that runs", build);
+        registry.register("kubernetes_build_info", "The running version", build);
         Self { registry: Mutex::new(registry), requests, durations, objectives, watches, in_flight, evaluations }
     }
 }
 
 impl Metrics {
-    /// Lets others of the node register theirs.
+    /// Lets other components of the node register their metrics.
     pub fn register(&self, add: impl FnOnce(&mut Registry)) {
         add(&mut self.registry.lock());
     }
 
-    /// Counts one answered request.
+    /// Records a completed request.
     pub(crate) fn observe(&self, target: Option<&Target>, verb: Option<Verb>, code: u16, took: Duration) {
         let is_answered_at_once = verb.is_some_and(|verb| !matches!(verb, Verb::Watch | Verb::Options));
         let verb = verb.map_or("", told);
@@ -176,10 +177,10 @@ impl Metrics {
         }
     }
 
-    /// Counts a judgement of pod security.
+    /// Records a pod security evaluation.
     pub(crate) fn judged(&self, judged: &Judged<'_>) {
         let policy_version = match judged.of.version {
-            // Anybody may write any number into a label.
+            // Bound the cardinality, because a namespace label can hold any version number.
             Version::Minor(minor) if minor > MINOR => "future".to_owned(),
             version => version.to_string(),
         };
@@ -201,7 +202,7 @@ impl Metrics {
         Watching(Arc::new(self.watches.clone()))
     }
 
-    /// All metrics as text; `reads` and `writes` are in flight now.
+    /// Encodes all metrics as text. `reads` and `writes` are the requests currently in flight.
     #[must_use]
     pub fn text(&self, reads: usize, writes: usize) -> String {
         for (request_kind, count) in [("readOnly", reads), ("mutating", writes)] {

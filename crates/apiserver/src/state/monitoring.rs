@@ -12,7 +12,7 @@ use store::{Key, Revision};
 use super::query_limits::Limits;
 use crate::{node_client::monitoring::Records, status::ApiError};
 
-/// The way to the nodes, once it is known.
+/// The state of the monitoring endpoints: the backend (once set), cached rules and tenant limits.
 #[derive(Default)]
 pub struct Archive {
     records: OnceLock<Arc<dyn Records>>,
@@ -27,13 +27,13 @@ impl std::fmt::Debug for Archive {
 }
 
 impl Archive {
-    /// From now on nodes are asked so; the first call counts.
+    /// Sets the backend. Only the first call has an effect.
     pub(crate) fn recall(&self, records: Arc<dyn Records>) {
         let _ = self.records.set(records);
     }
 
     pub(crate) fn records(&self) -> Result<Arc<dyn Records>, ApiError> {
-        let missing = || ApiError::unavailable("this API server reaches no nodes");
+        let missing = || ApiError::unavailable("this API server cannot reach any node");
         self.records.get().cloned().ok_or_else(missing)
     }
 }

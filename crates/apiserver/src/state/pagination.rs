@@ -1,7 +1,7 @@
-//! States of which a client is fetching pages from this server. Main type: [`Begun`].
+//! Retains the snapshots that clients are paginating through on this server.
 //!
-//! In a large and busy cluster the window reaches back for seconds, which is less than the pages of all pods take. A view that is kept costs what
-//! changes meanwhile, so it is kept only while pages are asked for.
+//! In a large, busy cluster the store's history covers only seconds, which is less than it takes to list all pods. A
+//! retained snapshot holds on to everything that changes after it, so it is kept only while pages are being requested.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use parking_lot::Mutex;
 use store::{Recent, Revision, View};
 use tokio::time::Instant;
 
-/// Views that may be asked for within one [`PATIENCE`] before older ones go sooner.
+/// Number of snapshots that can be in use within one [`IDLE_TTL`] before older ones are evicted early.
 const VIEWS: usize = 16;
 
-/// How long after its last page a view is kept; it is let go within three times that.
+/// Minimum time that a snapshot is retained after its last page. It is dropped within three times this.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// See the module.
+/// The snapshots of paginated lists in progress, by revision.
 #[derive(Debug)]
 pub(crate) struct Begun(Mutex<Recent<Revision, View>>);
 
@@ -26,17 +26,17 @@ impl Default for Begun {
 }
 
 impl Begun {
-    /// There will be another page of this one.
+    /// Retains a snapshot for the next page.
     pub(crate) fn keep(&self, view: &View) {
         self.0.lock().put(view.revision(), view.clone(), 1);
     }
 
-    /// The state of a revision, if it is kept.
+    /// Returns the snapshot at `revision`, if it is retained.
     pub(crate) fn view(&self, revision: Revision) -> Option<View> {
         self.0.lock().get(Instant::now().into_std(), &revision)
     }
 
-    /// Lets go of views that nobody asks for; never returns.
+    /// Drops unused snapshots periodically. Never returns.
     pub(crate) async fn expire(&self) {
         loop {
             clock::tick(PATIENCE / 2).await;
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_view_is_kept_while_pages_are_asked_for() {
+    async fn retains_snapshot_while_pages_are_requested() {
         let (begun, view) = (Begun::default(), State::default().view());
         begun.keep(&view);
         for (pause, is_kept) in [(PATIENCE, true), (PATIENCE, true), (PATIENCE, true), (PATIENCE * 3, false)] {

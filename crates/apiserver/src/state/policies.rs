@@ -1,4 +1,4 @@
-//! The policies that are bound to something, read once for each version of them and their bindings. Main type: [`Registry`].
+//! A cache of parsed admission policies that have a binding. It is rebuilt when a policy or binding changes.
 
 use std::sync::Arc;
 
@@ -21,28 +21,28 @@ use store::{Revision, View};
 use super::match_rules::Matching;
 use crate::object;
 
-/// A policy and where it holds.
+/// A parsed policy and its bindings.
 #[derive(Debug)]
 pub(crate) struct Policy {
     pub(crate) name: String,
     pub(crate) mutates: bool,
-    /// It is asked again where others changed the object after it.
+    /// Whether `reinvocationPolicy` is `IfNeeded`.
     pub(crate) reinvoked: bool,
-    /// What cannot be evaluated counts as consent.
+    /// Whether `failurePolicy` is `Ignore`.
     pub(crate) may_fail: bool,
-    /// Version and kind of its parameters.
+    /// The API version and kind of the parameters.
     pub(crate) parameters: Option<(String, String)>,
     pub(crate) matching: Matching,
     pub(crate) conditions: Vec<Rule>,
     pub(crate) variables: Vec<(String, Rule)>,
     pub(crate) validations: Vec<Validation>,
-    /// What is noted of a request: a key, and what makes its value.
+    /// Audit annotations: each key and its value expression.
     pub(crate) notes: Vec<(String, Rule)>,
     pub(crate) mutations: Vec<(How, Rule)>,
     pub(crate) bindings: Vec<Binding>,
 }
 
-/// Where a policy holds, and what that means.
+/// A parsed policy binding.
 #[derive(Debug)]
 pub(crate) struct Binding {
     pub(crate) name: String,
@@ -54,7 +54,7 @@ pub(crate) struct Binding {
     pub(crate) audits: bool,
 }
 
-/// One rule that must hold.
+/// One validation expression.
 #[derive(Debug)]
 pub(crate) struct Validation {
     pub(crate) rule: Rule,
@@ -64,16 +64,16 @@ pub(crate) struct Validation {
     pub(crate) reason: &'static str,
 }
 
-/// What becomes of what a rule returns.
+/// How the result of a mutation expression is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum How {
-    /// It is a list of operations.
+    /// As a JSON patch.
     Patch,
-    /// It is a part of the object.
+    /// As a partial object to merge.
     Merge,
 }
 
-/// What was read of the newest state seen.
+/// Caches the policies of the most recently used view.
 #[derive(Debug, Default)]
 pub struct Registry(Mutex<Known>);
 
@@ -83,14 +83,14 @@ struct Known {
     policies: Arc<[Policy]>,
 }
 
-/// Each sort of policy, and its bindings.
+/// Each policy kind with its binding kind.
 const KINDS: [(&Kind, &Kind); 2] = [
     (&MUTATING_ADMISSION_POLICY, &MUTATING_ADMISSION_POLICY_BINDING),
     (&VALIDATING_ADMISSION_POLICY, &VALIDATING_ADMISSION_POLICY_BINDING),
 ];
 
 impl Registry {
-    /// All policies of a state that have a binding, by name.
+    /// Returns the policies in `view` that have a binding, ordered by name.
     pub(crate) fn of(&self, view: &View) -> Arc<[Policy]> {
         let prefixes = KINDS.map(|(policy, binding)| [policy, binding].map(|kind| object::prefix(kind, "")));
         let records = || prefixes.iter().flatten().flat_map(|prefix| view.range(prefix, None));
@@ -112,7 +112,7 @@ impl Registry {
     }
 }
 
-/// The expression in a field, if that is set.
+/// Returns the expression in `field`, if it is set.
 fn rule(of: &Value, field: &str) -> Option<Rule> {
     of.get(field)?.as_str().map(Rule::stored)
 }

@@ -1,7 +1,7 @@
-//! Shares the CPU time and memory of monitoring queries between tenants. Main types: [`Limits`], [`Tenant`].
+//! Shares the CPU time and memory of monitoring queries between tenants.
 //!
-//! A tenant is a user, or all ServiceAccounts of one namespace: whoever has one of those can usually create more.
-//! Nothing that tenants share is held while a response waits for its client, except for the response's own memory.
+//! A tenant is a user, or all ServiceAccounts of one namespace, because anyone who controls one of those can usually
+//! create more. While a response waits for its client, it holds no shared resource except its own memory.
 
 use std::{
     collections::HashMap,
@@ -46,7 +46,7 @@ pub(crate) struct Limits {
     pool: Arc<Pool>,
 }
 
-/// What all tenants share.
+/// The resources that all tenants share.
 struct Pool {
     evaluations: Arc<Semaphore>,
     buffered: Mutex<usize>,
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_busy_tenant_delays_only_itself_and_is_cancelled_when_its_client_leaves() {
+    async fn busy_tenant_delays_only_itself_and_is_cancelled_on_disconnect() {
         let limits = Limits::default();
         let [busy, sibling, other] =
             ["system:serviceaccount:a:x", "system:serviceaccount:a:y", "jane"].map(|user| limits.tenant(user));

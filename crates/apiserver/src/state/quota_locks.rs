@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use tokio::sync::Mutex;
 
-/// Writers of different namespaces rarely wait for each other.
+/// Number of locks. High enough that writers in different namespaces rarely share one.
 pub(crate) const LANES: usize = 64;
 
-/// Where the writers of namespaces with a quota wait for their turn: each changes the quota, and would run into the others.
+/// Serializes writes in namespaces that have a quota. Each write updates the quota, so concurrent writes would
+/// conflict.
 #[derive(Debug)]
 pub struct QuotaLocks(pub(crate) [Arc<Mutex<()>>; LANES]);
 

@@ -27,29 +27,30 @@ use crate::{
     status::ApiError,
 };
 
-/// Prefix of all RBAC objects.
+/// Key prefix of all RBAC objects.
 const PREFIX: &str = "rbac.authorization.k8s.io/";
 
-/// Prefix of all pods, which say what a node needs.
+/// Key prefix of pods, which determine what a node may access.
 const PODS: &str = "core/pods/";
 
-/// Prefix of all PersistentVolumes, which say whose claim they are for.
+/// Key prefix of PersistentVolumes, which reference their claims.
 const VOLUMES: &str = "core/persistentvolumes/";
 
-/// Prefix of the keys of VolumeAttachments.
+/// Key prefix of VolumeAttachments.
 const ATTACHMENTS: &str = "storage.k8s.io/volumeattachments/";
 
-/// Pause before the index is built anew after the store's watch ended.
+/// Delay before the indexes are rebuilt after a store watch ends.
 const RESTART: Duration = Duration::from_millis(200);
 
-/// Who may do what, as of a moment ago.
+/// The authorizers and their indexes, which may lag slightly behind the store.
 #[derive(Debug)]
 pub struct Rules {
     index: RwLock<RbacIndex>,
     nodes: RwLock<NodeIndex>,
     node_rules: Vec<Rule>,
     built: watch::Sender<bool>,
-    /// How often it was asked that the index hold all that this node's store holds, and up to which of these it does.
+    /// Counts requests to sync the indexes with the local store. `completed_syncs` is the last request that was
+    /// fulfilled.
     wanted: watch::Sender<u64>,
     reached: watch::Sender<u64>,
 }
@@ -68,47 +69,47 @@ impl Default for Rules {
 }
 
 impl Rules {
-    /// Resolves once the index holds what the store held.
+    /// Waits until the indexes have been built for the first time.
     pub async fn built(&self) {
         let mut built = self.built.subscribe();
         _ = built.wait_for(|built| *built).await;
     }
 
-    /// Is the index there yet?
+    /// Returns whether the indexes have been built.
     #[must_use]
     pub fn is_built(&self) -> bool {
         *self.built.borrow()
     }
 
-    /// Asks all authorizers in turn.
+    /// Runs the authorizer chain.
     #[must_use]
     pub fn ask(&self, request: &Attributes<'_>) -> Answer {
         self.with(|_, all| all.authorize(request))
     }
 
-    /// May this user do this to that?
+    /// Checks that `user` may perform `verb` on `target`.
     ///
     /// # Errors
-    /// 403 where not.
+    /// 403 if the request is denied.
     pub(crate) fn may(&self, user: &User, verb: Verb, target: &Target, query: &Query) -> Result<(), ApiError> {
         let asked = attributes(user, Some(verb), target, query);
         let told = granted(self.ask(&asked));
         told.map_err(|answer| ApiError::forbidden(target.kind, &target.name, answer.message(&asked)))
     }
 
-    /// Runs with the index, and with all authorizers.
+    /// Calls `run` with the RBAC index and the authorizer chain.
     pub fn with<T>(&self, run: impl FnOnce(&RbacIndex, &dyn Authorizer) -> T) -> T {
         let (index, nodes) = (self.index.read(), self.nodes.read());
         let node = NodeAuthorizer { index: &nodes, rules: &self.node_rules };
         run(&index, &Chain(&[&Masters, &AlwaysAllowed, &node, &Usage(&*index), &*index]))
     }
 
-    /// Runs with what is known of which node uses what.
+    /// Calls `run` with the index of the objects that each node uses.
     pub fn with_nodes<T>(&self, run: impl FnOnce(&NodeIndex) -> T) -> T {
         run(&self.nodes.read())
     }
 
-    /// Resolves once the index holds all that the store held at the call.
+    /// Waits until the indexes reflect everything that was in the store when this was called.
     pub(crate) async fn caught_up(&self) {
         let mut mine = 0;
         self.wanted.send_modify(|wanted| {
@@ -135,7 +136,7 @@ impl Rules {
     }
 }
 
-/// Keeps the index equal to the store until the server stops.
+/// Keeps the indexes in sync with the store until the server stops.
 pub(crate) async fn follow(shared: Arc<ServerState>) {
     let mut told = false;
     loop {
@@ -143,10 +144,10 @@ pub(crate) async fn follow(shared: Arc<ServerState>) {
         tokio::select! {
             () = shared.closing.cancelled() => return,
             ended = follow_once(&shared) => if let Err(error) = ended {
-                // Told once for each time that it was in order before.
+                // Warn only once per series of consecutive failures.
                 told &= started.elapsed() < RESTART;
                 if !std::mem::replace(&mut told, true) {
-                    warn!(%error, "RBAC index is rebuilt");
+                    warn!(%error, "rebuilding the RBAC index");
                 }
             },
         }
@@ -165,7 +166,8 @@ async fn follow_once(shared: &ServerState) -> Result<(), ApiError> {
     *rules.nodes.write() = nodes;
     rules.built.send_replace(true);
     loop {
-        // Events are told before a state that holds them is: after those that wait, all that was there is known.
+        // The store delivers events before it exposes the state that contains them. Draining the queued events
+        // therefore brings the indexes up to date.
         let asked = *wanted.borrow_and_update();
         while let Some(batch) = events.next().now_or_never() {
             let Some(batch) = batch else { return Ok(()) };
@@ -182,7 +184,7 @@ async fn follow_once(shared: &ServerState) -> Result<(), ApiError> {
     }
 }
 
-/// Takes seconds in a large cluster.
+/// Builds both indexes. Takes seconds in a large cluster.
 fn indexes(view: &View) -> (RbacIndex, NodeIndex) {
     let (mut index, mut nodes) = (RbacIndex::new(), NodeIndex::new());
     view.range(PREFIX, None).for_each(|record| _ = index.put(&object::decode(record)));

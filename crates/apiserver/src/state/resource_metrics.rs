@@ -5,11 +5,11 @@ use std::{collections::HashMap, sync::Arc};
 use serde_json::Value;
 use tokio::{sync::Mutex, time::Instant};
 
-/// The newest answers.
+/// The most recently fetched usage.
 #[derive(Debug, Default)]
 pub(crate) struct Asked(pub(crate) Mutex<Option<(Instant, Arc<Told>)>>);
 
-/// What the nodes told, by their names.
+/// Resource usage by node name.
 #[derive(Debug, Default)]
 pub(crate) struct Told(pub(crate) HashMap<String, OfNode>);
 

@@ -6,10 +6,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::{node_client::kubelet::Kubelets, status::ApiError};
 
-/// Streams open at once: each takes some 100 KiB when busy.
+/// Maximum number of open streams. A busy stream uses about 100 KiB.
 const STREAMS_MAX: usize = 2048;
 
-/// What streams share.
+/// The state shared by all streams.
 pub struct Streams {
     kubelets: OnceLock<Arc<dyn Kubelets>>,
     pub(crate) places: Arc<Semaphore>,
@@ -17,7 +17,7 @@ pub struct Streams {
 
 impl std::fmt::Debug for Streams {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Streams({} places free)", self.places.available_permits())
+        write!(f, "Streams({} permits free)", self.places.available_permits())
     }
 }
 
@@ -28,18 +28,18 @@ impl Default for Streams {
 }
 
 impl Streams {
-    /// From now on nodes are reached so; the first call counts.
+    /// Sets the kubelet backend. Only the first call has an effect.
     pub(crate) fn reach(&self, kubelets: Arc<dyn Kubelets>) {
         let _ = self.kubelets.set(kubelets);
     }
 
-    /// A place for one more.
+    /// Takes a permit for one more stream.
     pub(crate) fn place(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         Arc::clone(&self.places).try_acquire_owned().map_err(|_| ApiError::too_many_requests())
     }
 
     pub(crate) fn kubelets(&self) -> Result<Arc<dyn Kubelets>, ApiError> {
-        let missing = || ApiError::unavailable("error dialing backend: this API server reaches no nodes");
+        let missing = || ApiError::unavailable("error dialing backend: this API server cannot reach any node");
         self.kubelets.get().cloned().ok_or_else(missing)
     }
 }

@@ -1,4 +1,4 @@
-//! The webhooks that are configured, read once for each version of their configuration. Main type: [`Registry`].
+//! A cache of parsed webhook configurations. It is rebuilt when a configuration changes.
 
 use std::sync::Arc;
 
@@ -19,28 +19,28 @@ use store::{Revision, View};
 use super::match_rules::Matching;
 use crate::{object, status::ApiError};
 
-/// Who is asked, about what, and how.
+/// A parsed admission webhook.
 #[derive(Debug)]
 pub(crate) struct Webhook {
     pub(crate) name: String,
     pub(crate) mutates: bool,
-    /// It is asked again where others changed the object after it.
+    /// Whether `reinvocationPolicy` is `IfNeeded`.
     pub(crate) reinvoked: bool,
-    /// Its silence counts as consent.
+    /// Whether `failurePolicy` is `Ignore`.
     pub(crate) may_fail: bool,
     pub(crate) may_be_dry: bool,
-    /// Version of the question.
+    /// The AdmissionReview version to send.
     pub(crate) review: &'static str,
     pub(crate) seconds: u64,
     /// `clientConfig`.
     pub(crate) client: Value,
-    /// Who signs its certificate, in PEM; empty: whoever this machine trusts.
+    /// The CA bundle in PEM. Empty means the system's roots.
     pub(crate) authority: Vec<u8>,
     pub(crate) matching: Matching,
     pub(crate) conditions: Vec<Rule>,
 }
 
-/// What was read of the newest state seen.
+/// Caches the webhooks of the most recently used view.
 #[derive(Debug, Default)]
 pub struct Registry(Mutex<Known>);
 
@@ -51,7 +51,7 @@ struct Known {
 }
 
 impl Registry {
-    /// All webhooks of a state, in the order in which they are asked: by the names of their configurations.
+    /// Returns the webhooks in `view` in call order, which is by configuration name.
     pub(crate) fn of(&self, view: &View) -> Arc<[Webhook]> {
         let kinds: [&'static Kind; 2] = [&MUTATING, &VALIDATING];
         let prefixes = kinds.map(|kind| object::prefix(kind, ""));
@@ -93,7 +93,7 @@ impl Webhook {
         }
     }
 
-    /// 500: it had to be asked, and could not.
+    /// Returns the 500 error for a required webhook that could not be called.
     pub(crate) fn failed(&self, why: &str) -> ApiError {
         ApiError::internal(format!("failed calling webhook {:?}: {why}", self.name))
     }

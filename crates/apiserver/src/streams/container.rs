@@ -1,4 +1,4 @@
-//! Which container a request means, and where it runs. Main item: [`find`].
+//! Resolves the container and node that a stream request refers to.
 
 use std::sync::Arc;
 
@@ -14,14 +14,14 @@ use crate::{
     status::ApiError,
 };
 
-/// Lists of containers in a pod's spec, and of their statuses in its status.
+/// The container lists in a pod's spec, each with its status list.
 const LISTS: [(&str, &str); 3] = [
     ("/spec/containers", "/status/containerStatuses"),
     ("/spec/initContainers", "/status/initContainerStatuses"),
     ("/spec/ephemeralContainers", "/status/ephemeralContainerStatuses"),
 ];
 
-/// A pod as the store has it now.
+/// Gets a pod with a linearizable read.
 pub(super) async fn pod(shared: &Arc<ServerState>, target: &Target) -> Result<Value, ApiError> {
     let view = shared.storage.read(Freshness::Linearizable).await?;
     let record = view.get(&object::key(target.kind, &target.namespace, &target.name));
@@ -29,7 +29,7 @@ pub(super) async fn pod(shared: &Arc<ServerState>, target: &Target) -> Result<Va
     Ok(object::decode(record))
 }
 
-/// The container that is meant; `wanted` may name none where there is one only.
+/// Resolves a container. `requested` may be `None` if the pod has only one.
 pub(super) fn find(pod: &Value, wanted: Option<&str>) -> Result<Place, ApiError> {
     Ok(Place { container: container(pod, wanted)?, ..whole(pod) })
 }
@@ -61,7 +61,7 @@ fn names<'a>(pod: &'a Value, list: &str) -> impl Iterator<Item = &'a str> {
     pod.pointer(list).and_then(Value::as_array).into_iter().flatten().map(|container| text(container, "/name"))
 }
 
-/// What the pod's status says of a container.
+/// Returns a container's status.
 pub(super) fn status<'a>(pod: &'a Value, container: &str) -> Option<&'a Value> {
     let lists = LISTS.iter().filter_map(|(_, list)| pod.pointer(list)?.as_array());
     lists.flatten().find(|status| text(status, "/name") == container)
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_knows_a_files_pod_by_the_uid_that_its_mirror_names() {
+    fn mirror_pod_resolves_to_static_pod_uid() {
         let mut pod = json!({ "metadata": { "name": "p", "uid": "u" }, "spec": { "nodeName": "n" } });
         assert_eq!(whole(&pod).uid, "u");
         pod["metadata"]["annotations"] = json!({ MIRROR: "hash" });
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn the_container_is_the_only_one_or_named() {
+    fn resolves_named_or_only_container() {
         check(&["a"], &["i"], None, Ok("a"));
         check(&["a", "b"], &["i"], Some("b"), Ok("b"));
         check(&["a", "b"], &["i"], Some("i"), Ok("i"));

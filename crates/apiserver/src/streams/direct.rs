@@ -1,4 +1,4 @@
-//! Streams of pods for clients whom somebody else has judged: a node, at its own port. Main functions: [`connect`], [`log`](fn@log).
+//! Pod streams for clients that the caller has already authorized. A node uses this for its kubelet API port.
 
 use std::sync::Arc;
 
@@ -16,31 +16,31 @@ use crate::{
     status::ApiError,
 };
 
-/// What a client wants of a pod.
+/// The kind of stream that a client requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wanted {
-    /// A command is to run.
+    /// Run a command.
     Exec(Command),
-    /// The streams of what runs.
+    /// Attach to a running container.
     Attach(Command),
-    /// Its ports.
+    /// Forward ports.
     Forward,
 }
 
-/// A client that was agreed with.
+/// A client whose upgrade has been negotiated.
 pub(super) struct Client {
     pub(super) way: Way,
     pub(super) upgrade: OnUpgrade,
-    /// Its place among those that are open.
+    /// Counts the stream against the limit.
     pub(super) kept: OwnedSemaphorePermit,
-    /// When it has to go.
+    /// Resolves when the stream must be closed.
     pub(super) until: BoxFuture<'static, ()>,
 }
 
-/// A container's log, as a query asks for it.
+/// Returns a container's log with the options in `query`.
 ///
 /// # Errors
-/// As the API tells its clients.
+/// The API error for the client.
 pub async fn log(
     kubelets: &dyn Kubelets,
     pod: &Value,
@@ -50,18 +50,18 @@ pub async fn log(
     log::text_of(kubelets, pod, container, query).await
 }
 
-/// A container of a pod; without a name, the pod.
+/// Resolves a container of a pod, or the pod itself if `container` is empty.
 ///
 /// # Errors
-/// Where the pod has no such container.
+/// Fails if the pod has no such container.
 pub fn place(pod: &Value, container: &str) -> Result<Place, ApiError> {
     if container.is_empty() { Ok(kubelet::whole(pod)) } else { container::find(pod, Some(container)) }
 }
 
-/// Connects a client, and gives what it is told.
+/// Starts a stream and returns the upgrade response.
 ///
 /// # Errors
-/// Where it speaks nothing that we do, or asks for no stream.
+/// Fails if the request is not an upgrade to a supported protocol, or requests no stream.
 pub fn connect(
     kubelets: Arc<dyn Kubelets>,
     place: Place,

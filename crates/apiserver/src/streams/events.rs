@@ -1,4 +1,4 @@
-//! A watch over a WebSocket, as browsers follow collections: a message for each event. Main item: [`answer`].
+//! Watches over a WebSocket, as used by browsers. Each event is one message.
 
 use bytes::Bytes;
 use futures::{
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{http::body::ReplyBody, request::head::Head, state::ServerState, status::ApiError};
 
-/// Sends what a watch would send over HTTP.
+/// Sends the events of a watch response as WebSocket messages.
 pub(crate) fn answer(
     shared: &ServerState,
     head: &Head,
@@ -29,7 +29,7 @@ pub(crate) fn answer(
     Ok(Socket::agree(shared, head, upgrade)?.send(chunks.flat_map(|chunk| stream::iter(lines(&chunk))).boxed()))
 }
 
-/// A WebSocket for messages in JSON that was agreed on. It has a place among streams.
+/// A negotiated WebSocket for JSON messages. It holds a stream permit.
 pub(crate) struct Socket {
     response: Response<ReplyBody>,
     upgrade: OnUpgrade,
@@ -43,7 +43,7 @@ impl Socket {
         Ok(Self { response, upgrade, kept: shared.streams.place()? })
     }
 
-    /// Sends these, once the client has the response.
+    /// Returns the upgrade response, and sends the messages once the upgrade completes.
     pub(crate) fn send(self, all: BoxStream<'static, Bytes>) -> Response<ReplyBody> {
         let Self { response, upgrade, kept } = self;
         tokio::spawn(async move {
@@ -54,7 +54,7 @@ impl Socket {
     }
 }
 
-/// Events are lines, and come several at a time.
+/// Splits a chunk into events, one per line.
 fn lines(chunk: &Bytes) -> Vec<Bytes> {
     chunk.split_inclusive(|byte| *byte == b'\n').map(|line| chunk.slice_ref(line)).collect()
 }

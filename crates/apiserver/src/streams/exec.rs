@@ -1,6 +1,7 @@
-//! `pods/exec` and `pods/attach`: a command's streams, over WebSocket (`channels`) or SPDY (`streams`), in all the protocols that
-//! there have been. Main item: [`answer`].
-//! Spec: <https://github.com/kubernetes/enhancements/tree/master/keps/sig-api-machinery/4006-transition-spdy-to-websockets>.
+//! `pods/exec` and `pods/attach` over WebSocket or SPDY, in all protocol versions.
+//!
+//! See
+//! <https://github.com/kubernetes/enhancements/tree/master/keps/sig-api-machinery/4006-transition-spdy-to-websockets>.
 
 mod channels;
 mod streams;
@@ -27,7 +28,7 @@ use crate::{
     status::ApiError,
 };
 
-/// Runs or attaches.
+/// Handles an exec or attach request.
 pub(super) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
     may_connect(shared, &asked).await?;
     let runs = asked.target.sub.is_some_and(|sub| sub.name == "exec");
@@ -43,12 +44,12 @@ pub(super) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Resul
     Ok(response)
 }
 
-/// Agrees with a client that wants a command's streams.
+/// Negotiates the transport and subprotocol.
 pub(super) fn agree(head: &Head) -> Result<(Way, Response<ReplyBody>), ApiError> {
     upgrade::agree(head, channels::PROTOCOLS, streams::PROTOCOLS)
 }
 
-/// Runs a command, or attaches to one that runs, for as long as its client wants.
+/// Spawns the task that runs the exec or attach session until it ends.
 pub(super) fn carry(client: Client, kubelets: Arc<dyn Kubelets>, place: Place, (runs, command): (bool, Command)) {
     let Client { way, upgrade, kept, until } = client;
     tokio::spawn(async move {
@@ -73,13 +74,13 @@ pub(super) fn carry(client: Client, kubelets: Arc<dyn Kubelets>, place: Place, (
             tokio::join!(running, spoken).1
         };
         tokio::select! {
-            ended = served => drop(ended.inspect_err(|error| debug!(%error, "stream broke"))),
+            ended = served => drop(ended.inspect_err(|error| debug!(%error, "exec or attach stream failed"))),
             () = until => {}
         }
     });
 }
 
-/// A client that connects must be allowed to create, whatever its method.
+/// Connecting requires the `create` verb, whatever the HTTP method.
 pub(super) async fn may_connect(shared: &ServerState, asked: &Asked<'_>) -> Result<(), ApiError> {
     match asked.verb != Verb::Create {
         true => authorizer::target(shared, &asked.user, Verb::Create, &asked.target, &asked.head.query).await,
@@ -87,7 +88,7 @@ pub(super) async fn may_connect(shared: &ServerState, asked: &Asked<'_>) -> Resu
     }
 }
 
-/// A pod that waits for a node has nothing to connect to.
+/// Checks that the pod has been scheduled.
 pub(super) fn has_node(place: &kubelet::Place) -> Result<(), ApiError> {
     match place.node.is_empty() {
         true => Err(ApiError::bad_request(format!("pod {} does not have a host assigned", place.pod))),
@@ -101,7 +102,7 @@ fn command(query: &Query, runs: bool) -> Result<Command, ApiError> {
         command: query.all("command").map(str::to_owned).collect(),
         stdin: query.flag("stdin"),
         stdout: query.flag("stdout"),
-        // A terminal has one output.
+        // A terminal merges stderr into stdout.
         stderr: query.flag("stderr") && !tty,
         tty,
     };
@@ -109,7 +110,7 @@ fn command(query: &Query, runs: bool) -> Result<Command, ApiError> {
     Ok(command)
 }
 
-/// Whether there is anything to carry, and to run.
+/// Checks that at least one stream is requested, and that an exec has a command.
 pub(super) fn check(command: &Command, runs: bool) -> Result<(), ApiError> {
     if !command.stdin && !command.stdout && !command.stderr {
         return Err(ApiError::bad_request("you must specify at least 1 of stdin, stdout, stderr"));

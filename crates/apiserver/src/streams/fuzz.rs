@@ -1,11 +1,11 @@
-//! What fuzz targets (`tests/fuzz`) reach of the readers of streams, which are private. For nothing else.
+//! Entry points to the private SPDY and WebSocket readers, only for the fuzz targets in `tests/fuzz`.
 
 use super::{
     spdy,
     websocket::{Message, Reader},
 };
 
-/// A client's side of a SPDY connection, to its end. Returns how many streams it opened.
+/// Reads `bytes` as the client side of a SPDY connection. Returns the number of streams opened.
 pub async fn spdy(bytes: &[u8]) -> usize {
     let (mut streams, connection) = spdy::serve(tokio::io::join(bytes, tokio::io::sink()));
     let mut opened = 0;
@@ -17,14 +17,14 @@ pub async fn spdy(bytes: &[u8]) -> usize {
         std::future::pending::<()>().await;
     };
     tokio::select! {
-        // How it ends does not matter, only that it does.
+        // The result is irrelevant. The reader only has to terminate.
         _ = connection => {}
         () = counted => {}
     }
     opened
 }
 
-/// A client's side of a WebSocket, to its end. Returns the bytes of its messages.
+/// Reads `bytes` as the client side of a WebSocket. Returns the total size of its messages.
 pub async fn websocket(bytes: &[u8]) -> usize {
     let (mut reader, mut count) = (Reader::new(bytes), 0);
     while let Ok(Some(Message::Data(data) | Message::Ping(data))) = reader.next().await {

@@ -1,5 +1,6 @@
-//! `GET pods/log`: a container's log as plain text, or as `messages` of a WebSocket. Main items: [`options`] (what is asked for) and [`waiting`] (why there
-//! is none yet). Spec: `PodLogOptions` of
+//! `GET pods/log`: a container's log as plain text or as WebSocket messages.
+//!
+//! See `PodLogOptions` in
 //! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#get-read-log-of-the-specified-pod>.
 
 use std::sync::Arc;
@@ -31,10 +32,10 @@ use crate::{
     status::ApiError,
 };
 
-/// Streams that `stream` may name.
+/// Valid values of `stream`.
 const STREAMS: [&str; 3] = ["All", "Stdout", "Stderr"];
 
-/// Streams a log.
+/// Handles a log request.
 pub(super) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
     let query = &asked.head.query;
     let options = options(query, &asked.target.name, clock::now())?;
@@ -63,7 +64,7 @@ pub(super) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Resul
     }
 }
 
-/// A log as it comes: of the container that runs, or of the one before it.
+/// Opens the log of the current container, or of the previous one if `before` is set.
 async fn open(
     kubelets: &dyn Kubelets,
     pod: &Value,
@@ -76,13 +77,13 @@ async fn open(
     }
     kubelets.logs(place, &options).await.map_err(|error| match error {
         StreamError::NotStarted => waiting(pod, &place.container),
-        // Not to be tried again by itself: a node is away for longer.
+        // No `Retry-After`, because an unreachable node is unlikely to return that soon.
         StreamError::Unreachable(_) => Status::service_unavailable(error.to_string()).into(),
         other => ApiError::internal(other),
     })
 }
 
-/// A log as plain text, for a client whom somebody else has judged.
+/// Returns a log as plain text, for a client that the caller has already authorized.
 pub(super) async fn text_of(
     kubelets: &dyn Kubelets,
     pod: &Value,
@@ -95,14 +96,14 @@ pub(super) async fn text_of(
     Ok(plain(200, "text/plain", ReplyBody::Stream(log)))
 }
 
-/// A pod without a node has printed nothing.
+/// Returns the response for an unscheduled pod, which has no log.
 fn empty() -> Response<ReplyBody> {
     let mut response = Response::new(ReplyBody::from(Vec::new()));
     *response.status_mut() = StatusCode::NO_CONTENT;
     response
 }
 
-/// Reads and checks what is asked for.
+/// Parses and validates the log options.
 fn options(query: &Query, pod: &str, now: Timestamp) -> Result<LogOptions, ApiError> {
     let mut errors = Errors::new();
     let mut at_least = |name: &'static str, least: i64, words: &str| {
@@ -141,7 +142,7 @@ fn options(query: &Query, pod: &str, now: Timestamp) -> Result<LogOptions, ApiEr
     })
 }
 
-/// What cannot be read is refused in the words of who reads it upstream.
+/// Parses an integer, with Go's error message.
 fn number(text: &str) -> Result<i64, ApiError> {
     let why = || ApiError::bad_request(format!("strconv.ParseInt: parsing {}: invalid syntax", quote(text)));
     text.parse().map_err(|_| why())
@@ -155,7 +156,7 @@ fn time(text: &str) -> Result<Timestamp, ApiError> {
     })
 }
 
-/// The container that ran before.
+/// Returns the ID of the previous instance of the container.
 fn previous(pod: &Value, container: &str) -> Result<String, ApiError> {
     let status = container::status(pod, container).ok_or_else(|| unavailable(pod, container))?;
     match text(status, "/lastState/terminated/containerID") {
@@ -167,7 +168,7 @@ fn previous(pod: &Value, container: &str) -> Result<String, ApiError> {
     }
 }
 
-/// Why a container has not printed anything yet.
+/// Returns the error that explains why a container has no log yet.
 fn waiting(pod: &Value, container: &str) -> ApiError {
     let Some(status) = container::status(pod, container) else { return unavailable(pod, container) };
     let what = format!("container {container:?} in pod {:?}", text(pod, "/metadata/name"));
@@ -198,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn options_are_read_and_nonsense_is_refused() {
+    fn parses_options_and_rejects_invalid_ones() {
         let default = LogOptions::default;
         check("", Ok(default()));
         check("follow=true&tailLines=0", Ok(LogOptions { follow: true, tail: Some(0), ..default() }));
@@ -227,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_that_has_not_started_says_why() {
+    fn reports_why_container_has_not_started() {
         let waits = |reason: &str| json!({ "waiting": { "reason": reason } });
         let what = "container \"c\" in pod \"p\" is";
         why(waits("ContainerCreating"), &format!("{what} waiting to start: ContainerCreating"));

@@ -1,4 +1,4 @@
-//! What is only read, over a WebSocket: its parts as messages, until it or its reader ends. Main item: [`send`].
+//! Sends a read-only stream as WebSocket messages, until it ends or the client disconnects.
 
 use std::io;
 
@@ -19,34 +19,34 @@ use super::{
     websocket::{GOODBYE_TIMEOUT, Message, NORMAL, Reader, Writer},
 };
 
-/// For clients that know text only: messages are base64.
+/// The subprotocol for text-only clients: messages are base64.
 pub(super) const IN_TEXT: &str = "base64.binary.k8s.io";
 
-/// All there are.
+/// All supported subprotocols.
 pub(super) const PROTOCOLS: &[&str] = &["binary.k8s.io", IN_TEXT, UNNAMED];
 
-/// What a message is.
+/// The message format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
-    /// Bytes of a log.
+    /// Binary log data.
     Bytes,
-    /// The same for clients that know text only.
+    /// Log data in base64, for text-only clients.
     Base64,
-    /// An event of a watch, in JSON.
+    /// A watch event in JSON.
     Event,
 }
 
 impl Form {
-    /// Of a log, as was agreed on.
+    /// Returns the log format for the negotiated subprotocol.
     pub(super) fn of(way: &Way) -> Self {
         if *way == Way::WebSocket(IN_TEXT) { Self::Base64 } else { Self::Bytes }
     }
 }
 
-/// Sends all of it, once the connection is no longer HTTP's.
+/// Waits for the upgrade, then sends all parts.
 pub(super) async fn send(upgrade: OnUpgrade, form: Form, parts: BoxStream<'static, Bytes>) {
     let sent = async { serve(TokioIo::new(upgrade.await.map_err(io::Error::other)?), form, parts).await };
-    let _ = sent.await.inspect_err(|error| debug!(%error, "it broke off"));
+    let _ = sent.await.inspect_err(|error| debug!(%error, "WebSocket stream failed"));
 }
 
 async fn serve<S: AsyncRead + AsyncWrite>(io: S, form: Form, parts: impl Stream<Item = Bytes>) -> io::Result<()> {
@@ -54,7 +54,7 @@ async fn serve<S: AsyncRead + AsyncWrite>(io: S, form: Form, parts: impl Stream<
     let (mut reader, mut writer) = (Reader::new(reader), Writer(writer));
     let (pongs, mut pinged) = mpsc::channel(1);
     let reading = async {
-        // There is nothing that a client could say.
+        // Data from the client is ignored.
         while let Some(message) = reader.next().await? {
             if let Message::Ping(payload) = message {
                 let _ = pongs.try_send(payload);
@@ -65,7 +65,7 @@ async fn serve<S: AsyncRead + AsyncWrite>(io: S, form: Form, parts: impl Stream<
     let writing = async {
         tokio::pin!(parts);
         if form != Form::Event {
-            // Tells clients that wait for a word that they are connected.
+            // Some clients wait for an initial message to know that they are connected.
             write(&mut writer, form, &[]).await?;
         }
         loop {
@@ -83,7 +83,7 @@ async fn serve<S: AsyncRead + AsyncWrite>(io: S, form: Form, parts: impl Stream<
         read = &mut reading => return read,
         written = writing => written?,
     }
-    // What we said would be lost if we left before the client: it says goodbye too.
+    // Wait for the client's close frame, because closing first could discard what was sent.
     timeout(GOODBYE_TIMEOUT, reading).await.unwrap_or(Ok(()))
 }
 
@@ -112,12 +112,12 @@ mod tests {
         };
         let log = stream::iter([Bytes::from_static(b"a\n"), Bytes::from_static(b"b\n")]);
         let (served, said) = tokio::join!(serve(server, form, log), reading);
-        served.expect("ends well");
+        served.expect("serving succeeds");
         assert_eq!(said, expect);
     }
 
     #[tokio::test]
-    async fn parts_are_messages_and_a_log_begins_with_a_greeting() {
+    async fn sends_parts_as_messages_after_initial_one() {
         check(Form::Bytes, b"\x82\x00\x82\x02a\n\x82\x02b\n\x88\x02\x03\xe8").await;
         check(Form::Base64, b"\x81\x00\x81\x04YQo=\x81\x04Ygo=\x88\x02\x03\xe8").await;
         check(Form::Event, b"\x81\x02a\n\x81\x02b\n\x88\x02\x03\xe8").await;

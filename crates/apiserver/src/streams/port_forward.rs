@@ -1,5 +1,7 @@
-//! `pods/portforward`: connections to a pod's ports, over SPDY, SPDY within a WebSocket, or a WebSocket's channels. Main item: [`answer`].
-//! Spec: <https://github.com/kubernetes/enhancements/tree/master/keps/sig-api-machinery/4006-transition-spdy-to-websockets>.
+//! `pods/portforward` over SPDY, SPDY tunneled through a WebSocket, or WebSocket channels.
+//!
+//! See
+//! <https://github.com/kubernetes/enhancements/tree/master/keps/sig-api-machinery/4006-transition-spdy-to-websockets>.
 
 mod channels;
 
@@ -32,22 +34,22 @@ use crate::{
     status::ApiError,
 };
 
-/// SPDY's bytes as a WebSocket's messages; and SPDY itself.
+/// The subprotocol that tunnels SPDY through WebSocket messages.
 const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
 const OVER_SPDY: &[&str] = &["portforward.k8s.io", UNNAMED];
 const OVER_WEBSOCKET: &[&str] = &[TUNNEL, channels::IN_BYTES, channels::IN_TEXT, UNNAMED];
 
-/// Connections at once through one forward.
+/// Maximum number of concurrent connections per port forward.
 const CONNECTIONS_MAX: usize = 256;
 
-/// Streams whose other half has not come yet.
+/// Maximum number of streams that wait for their paired stream.
 const HALVES_MAX: usize = 256;
 
-/// Bytes that wait in a tunnel, and are read at once.
+/// Buffer size of a tunnel.
 const TUNNEL_BYTES: usize = 64 << 10;
 const READ_BYTES: usize = 32 << 10;
 
-/// Forwards until the client ends it.
+/// Handles a port forward request.
 pub(super) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
     may_connect(shared, &asked).await?;
     let pod = container::pod(shared, &asked.target).await?;
@@ -61,7 +63,7 @@ pub(super) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Resul
     Ok(response)
 }
 
-/// Agrees with a client that wants ports; which ones, is said at once over a WebSocket's channels alone.
+/// Negotiates the transport. Only the WebSocket channel protocols specify their ports up front.
 pub(super) fn agree(head: &Head) -> Result<(Way, Vec<u16>, Response<ReplyBody>), ApiError> {
     let (way, response) = upgrade::agree(head, OVER_WEBSOCKET, OVER_SPDY)?;
     let ports = match way {
@@ -71,7 +73,7 @@ pub(super) fn agree(head: &Head) -> Result<(Way, Vec<u16>, Response<ReplyBody>),
     Ok((way, ports, response))
 }
 
-/// Forwards for as long as the client wants.
+/// Spawns the task that forwards ports until the client disconnects.
 pub(super) fn carry(client: Client, kubelets: Arc<dyn Kubelets>, place: Place, ports: Vec<u16>) {
     let Client { way, upgrade, kept, until } = client;
     tokio::spawn(async move {
@@ -93,13 +95,13 @@ pub(super) fn carry(client: Client, kubelets: Arc<dyn Kubelets>, place: Place, p
             }
         };
         tokio::select! {
-            ended = served => drop(ended.inspect_err(|error| debug!(%error, "forward broke"))),
+            ended = served => drop(ended.inspect_err(|error| debug!(%error, "port forward stream failed"))),
             () = until => {}
         }
     });
 }
 
-/// Carries bytes as messages.
+/// Tunnels a byte stream through WebSocket messages.
 async fn tunnel<S: AsyncRead + AsyncWrite>(io: S, inner: DuplexStream) -> io::Result<()> {
     let (reader, writer) = tokio::io::split(io);
     let (mut reader, mut writer) = (Reader::new(reader), Writer(writer));
@@ -130,7 +132,7 @@ async fn tunnel<S: AsyncRead + AsyncWrite>(io: S, inner: DuplexStream) -> io::Re
     tokio::select! { ended = reading => ended, ended = writing => ended }
 }
 
-/// Joins each connection's two streams, errors and data, to a connection to the pod.
+/// Pairs the error and data streams of each connection, and connects them to the pod.
 async fn forward<S: AsyncRead + AsyncWrite>(io: S, kubelets: &Arc<dyn Kubelets>, place: &Place) -> io::Result<()> {
     let (mut streams, connection) = spdy::serve(io);
     let (idle, slots) = (Idle::new(), Arc::new(Semaphore::new(CONNECTIONS_MAX)));
@@ -168,10 +170,10 @@ async fn forward<S: AsyncRead + AsyncWrite>(io: S, kubelets: &Arc<dyn Kubelets>,
     }
 }
 
-/// What a client is told of a port that could not be forwarded.
+/// Returns the error message for a port that could not be forwarded.
 fn refusal(place: &Place, port: &str, why: &str) -> Bytes {
     let Place { pod, namespace, uid, .. } = place;
-    debug!(%pod, %namespace, %why, "port not forwarded");
+    debug!(%pod, %namespace, %why, "cannot forward port");
     format!("error forwarding port {port} to pod {uid}, uid : {why}").into()
 }
 
@@ -182,13 +184,13 @@ async fn join(kubelets: &dyn Kubelets, place: &Place, port: &str, mut data: Stre
             let output = Sink::Stream(data.output.clone());
             splice(kubelets, (place, number), &mut data.input, &output, idle).await
         }
-        None => Err(format!("{port:?} is no port")),
+        None => Err(format!("{port:?} is not a valid port")),
     };
     data.output.finish().await;
     joined
 }
 
-/// Where what a pod says goes.
+/// The destination of the pod's output.
 enum Sink {
     Stream(spdy::Output),
     Channel(channels::Channel),
@@ -203,7 +205,7 @@ impl Sink {
     }
 }
 
-/// Connects to a port, and carries what comes either way until the pod has said all.
+/// Connects to a port and copies data in both directions until the pod closes its side.
 async fn splice(
     kubelets: &dyn Kubelets,
     (place, port): (&Place, u16),
@@ -235,7 +237,7 @@ async fn splice(
     tokio::pin!(sending);
     tokio::pin!(receiving);
     let ended = tokio::select! {
-        // The client has said all: the pod may still answer.
+        // The client has finished sending, but the pod may still respond.
         sent = &mut sending => match sent {
             Ok(()) => receiving.await,
             Err(error) => Err(error),

@@ -1,9 +1,9 @@
-//! `pods/proxy`, `services/proxy` and `nodes/proxy`: a request that a pod answers, whichever node runs it, or a node itself. Main item:
-//! [`answer`]. Spec:
+//! `pods/proxy`, `services/proxy` and `nodes/proxy`. See
 //! <https://kubernetes.io/docs/tasks/access-application-cluster/access-cluster-services/#manually-constructing-apiserver-proxy-urls>.
 //!
-//! The bytes travel as forwarded ports do; neither body is held. An upgraded connection is joined to the pod's. Leaves out:
-//! `X-Forwarded-For`, since a client's address is not known behind a pipe.
+//! Requests use the same transport as port forwarding, and both bodies are streamed. An upgraded connection is joined
+//! to the pod's. `X-Forwarded-For` is not set, because the client's address is unknown for connections forwarded by
+//! another node.
 
 pub(crate) mod headers;
 mod links;
@@ -32,10 +32,10 @@ use crate::{
     status::ApiError,
 };
 
-/// Bytes of a pod's answer's head, and of what is read of it at once.
+/// Limit on the backend's response headers, and the read buffer size.
 const HEAD_BYTES: usize = 64 << 10;
 
-/// Asks the pod, and gives what it answers.
+/// Forwards the request and returns the backend's response.
 pub(super) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
     let backend = backend::find(shared, &asked.target).await?;
     let head = asked.head;
@@ -62,7 +62,7 @@ pub(super) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Resul
     let status = response.status();
     let body = match (upgrades, asked.upgrade.filter(|_| wants)) {
         (true, Some(client)) => relay::join(asked.lease, client, response),
-        (true, None) => return Err(unreachable("it changed the protocol unasked")),
+        (true, None) => return Err(unreachable("the backend switched protocols without an upgrade request")),
         (false, _) => page::rewrite(&mut answer_headers, relay::body(asked.lease, response), link),
     };
     let mut answer = Response::new(body);
@@ -71,16 +71,16 @@ pub(super) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Resul
     Ok(answer)
 }
 
-/// A request with the pod's connection that answers it, for as long as either lasts.
+/// Keeps the backend connection and the stream permit alive while the response exists.
 struct Kept {
     _sender: http1::SendRequest<Incoming>,
     _place: OwnedSemaphorePermit,
 }
 
-/// Sends a request over a connection of its own, which lasts as long as the answer.
+/// Sends a request over a dedicated connection that lives as long as the response.
 ///
 /// # Errors
-/// 503 where there is no answer.
+/// 503 if there is no response.
 pub(crate) async fn send(
     shared: &ServerState,
     connection: impl Duplex + 'static,
@@ -93,7 +93,7 @@ pub(crate) async fn send(
     let closing = shared.closing.clone();
     tokio::spawn(async move {
         tokio::select! {
-            // How it ended is known from the answer.
+            // Errors surface through the response.
             _ = connection.with_upgrades() => {}
             () = closing.cancelled() => {}
         }
@@ -104,7 +104,7 @@ pub(crate) async fn send(
     Ok(response)
 }
 
-/// What went wrong, without the library's own words around it.
+/// Returns the underlying cause, without hyper's wrapper text.
 fn told(error: &hyper::Error) -> String {
     if error.is_incomplete_message() {
         return "EOF".to_owned();
@@ -112,7 +112,7 @@ fn told(error: &hyper::Error) -> String {
     std::error::Error::source(error).map_or_else(|| error.to_string(), ToString::to_string)
 }
 
-/// Relative links of a page need its path to end in a slash.
+/// Redirects to the path with a trailing slash, which relative links need.
 fn redirect(place: &Place, query: Option<&str>) -> Response<ReplyBody> {
     let query = query.map(|query| format!("?{query}")).unwrap_or_default();
     let mut response = Response::new(ReplyBody::from(Vec::new()));

@@ -1,4 +1,4 @@
-//! A command's streams between its node and a client, whichever way that speaks. Main item: [`run`].
+//! An exec or attach session between a node and a client, independent of the client's transport.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
@@ -17,57 +17,57 @@ use crate::{
     status::ApiError,
 };
 
-/// Numbers of the streams, as WebSocket clients and nodes know them.
+/// Stream numbers, as used by WebSocket clients and nodes.
 pub(super) const STDIN: u8 = 0;
 pub(super) const STDOUT: u8 = 1;
 pub(super) const STDERR: u8 = 2;
 pub(super) const ERROR: u8 = 3;
 pub(super) const RESIZE: u8 = 4;
 
-/// Messages that wait, either way.
+/// Message queue length in each direction.
 pub(super) const QUEUE: usize = 4;
 
-/// Bytes of output in one message.
+/// Maximum output bytes per message.
 const READ_BYTES: usize = 32 << 10;
 
-/// What a client sends. When no more can come, it has gone.
+/// A message from the client. The channel closes when the client disconnects.
 #[derive(Debug)]
 pub(super) enum Incoming {
-    /// Input of the command.
+    /// Data for stdin.
     Stdin(Bytes),
-    /// The end of it.
+    /// The end of stdin.
     StdinEnd,
-    /// Its terminal has another size.
+    /// The terminal was resized.
     Resize(Size),
 }
 
 impl Incoming {
-    /// A size, as clients write it.
+    /// Parses a resize message.
     pub(super) fn resize(json: &[u8]) -> Option<Self> {
         serde_json::from_slice(json).ok().map(Self::Resize)
     }
 }
 
-/// What a client gets.
+/// A message to the client.
 #[derive(Debug)]
 pub(super) enum Outgoing {
-    /// Bytes of a stream.
+    /// Data for a numbered stream.
     Data(u8, Bytes),
-    /// How the command ended: the last there is.
+    /// The command's exit status. This is the last message.
     Ended(Box<Status>),
 }
 
-/// How clients are told of the end.
+/// How the exit is reported to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// By a Status, always.
+    /// Always as a Status.
     Status,
-    /// By a sentence, if something went wrong: all that the first clients know.
+    /// As plain text, and only on failure. The oldest protocols support only this.
     Sentence,
 }
 
 impl Ending {
-    /// What is written of an end, if anything.
+    /// Encodes the exit status, or returns `None` if nothing is to be sent.
     pub(super) fn write(self, status: &Status) -> Option<Bytes> {
         match self {
             Self::Status => Some(serde_json::to_vec(status).unwrap_or_default().into()),
@@ -76,7 +76,7 @@ impl Ending {
     }
 }
 
-/// When something last moved.
+/// Tracks the time of the last activity.
 #[derive(Clone)]
 pub(super) struct Idle(Arc<Mutex<Instant>>);
 
@@ -89,7 +89,7 @@ impl Idle {
         *self.0.lock() = Instant::now();
     }
 
-    /// Returns once nothing has moved for [`IDLE_TIMEOUT`].
+    /// Resolves after [`IDLE_TIMEOUT`] without activity.
     pub(super) async fn expired(&self) {
         loop {
             let left = (*self.0.lock() + IDLE_TIMEOUT).saturating_duration_since(Instant::now());
@@ -101,7 +101,7 @@ impl Idle {
     }
 }
 
-/// Serves a command until it ends or its client goes.
+/// Runs a session until the command exits or the client disconnects.
 pub(super) async fn run(
     command: Command,
     start: impl Future<Output = Result<Process, StreamError>>,
@@ -126,7 +126,7 @@ pub(super) async fn run(
     }
 }
 
-/// Returns when the client has gone.
+/// Forwards the client's input until the client disconnects.
 async fn feed(
     mut stdin: Option<Box<dyn tokio::io::AsyncWrite + Send + Unpin>>,
     resize: mpsc::Sender<Size>,
@@ -143,7 +143,7 @@ async fn feed(
                     to.flush().await
                 };
                 if written.await.is_err() {
-                    // It reads no more; its output and end still matter.
+                    // The command has closed stdin, but its output and exit status are still needed.
                     stdin = None;
                 }
             }
@@ -152,7 +152,7 @@ async fn feed(
                     let _ = to.shutdown().await;
                 }
             }
-            // A later one comes if this one is not taken.
+            // It is safe to drop a resize, because a later one replaces it.
             Incoming::Resize(size) => drop(resize.try_send(size)),
         }
     }
@@ -179,11 +179,11 @@ async fn copy(
 }
 
 async fn end(output: &mpsc::Sender<Outgoing>, status: Status) {
-    // A client that has gone needs no word.
+    // The send fails only if the client has disconnected.
     let _ = output.send(Outgoing::Ended(status.into())).await;
 }
 
-/// How an end is told: the client takes the exit code from it.
+/// Converts an exit to the Status from which the client reads the exit code.
 fn told(command: &Command, exit: Exit) -> Status {
     match exit {
         Exit::Code(0) => Status::success(None),
@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ends_are_told_as_clients_read_them() {
+    fn encodes_exit_status_for_clients() {
         let command = Command { command: vec!["sh".into(), "-c".into(), "exit 3".into()], ..Command::default() };
         let json = |exit| serde_json::to_value(told(&command, exit)).expect("JSON");
         assert_eq!(json(Exit::Code(0))["status"], "Success");
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_command_runs_from_input_to_status() {
+    async fn session_runs_from_input_to_status() {
         let (stdin, echoed) = tokio::io::duplex(64);
         let (resize, _sizes) = mpsc::channel(1);
         let process = Process {
@@ -255,7 +255,7 @@ mod tests {
                     Outgoing::Ended(status) => return (seen, status.status),
                 }
             }
-            panic!("no end")
+            panic!("no exit status")
         };
         let ((), (seen, status)) = tokio::join!(running, client);
         assert_eq!(seen, b"\x01hello");

@@ -1,7 +1,8 @@
-//! SPDY/3.1 as a server speaks it with kubectl: streams that a client opens, each with headers and bytes both ways.
-//! Main item: [`serve`]. Spec: <https://www.chromium.org/spdy/spdy-protocol/spdy-protocol-draft3-1/>. Left out: streams that
-//! the server opens, priorities, and windows: the clients there are take no notice of them, so TCP holds back who is too
-//! fast; one stream that is not read holds back the others of its connection.
+//! The server side of SPDY/3.1, as used by kubectl: the client opens streams that have headers and carry data in both
+//! directions. See <https://www.chromium.org/spdy/spdy-protocol/spdy-protocol-draft3-1/>.
+//!
+//! Server-initiated streams, priorities and flow control windows are not implemented, because existing clients ignore
+//! them. TCP provides backpressure, so one unread stream blocks the others on its connection.
 
 mod frame;
 
@@ -15,32 +16,32 @@ use tokio::{
 
 use self::frame::{Frame, Headers, Packer, Unpacker};
 
-/// Streams open at once on one connection: forwarded connections have two each.
+/// Maximum number of open streams per connection. Each forwarded connection uses two.
 const STREAMS_MAX: usize = 1024;
 
-/// Frames that wait for a stream's reader, and for the connection.
+/// Frame queue length, per stream and for the connection's output.
 const FRAMES_MAX: usize = 4;
 
-/// Streams that wait for whom they are for.
+/// Number of new streams that may wait to be accepted.
 const NEW_MAX: usize = 16;
 
-/// A stream that the client has opened.
+/// A stream opened by the client.
 pub(super) struct Stream {
     headers: Headers,
-    /// What the client writes, to its end.
+    /// Data from the client.
     pub(super) input: mpsc::Receiver<Bytes>,
-    /// What it reads.
+    /// Data to the client.
     pub(super) output: Output,
 }
 
 impl Stream {
-    /// A header's value; empty if there is none.
+    /// Returns a header's value, or an empty string.
     pub(super) fn header(&self, name: &str) -> &str {
         self.headers.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)
     }
 }
 
-/// The server's side of a stream. Of a connection that has ended, nothing is written.
+/// The sending side of a stream. Writes are dropped after the connection has closed.
 #[derive(Clone)]
 pub(super) struct Output {
     id: u32,
@@ -48,28 +49,28 @@ pub(super) struct Output {
 }
 
 impl Output {
-    /// Writes; waits while the client is slow.
+    /// Sends data, waiting if the client is slow.
     pub(super) async fn data(&self, data: Bytes) {
         self.send(Frame::Data { stream: self.id, end: false, data }).await;
     }
 
-    /// No more follows.
+    /// Half-closes the stream.
     pub(super) async fn finish(&self) {
         self.send(Frame::Data { stream: self.id, end: true, data: Bytes::new() }).await;
     }
 
-    /// Gives the stream up.
+    /// Resets the stream.
     pub(super) async fn reset(&self) {
         self.send(Frame::Reset { stream: self.id }).await;
     }
 
     async fn send(&self, frame: Frame) {
-        // Whoever reads the connection learns that it has ended.
+        // If the connection has closed, its reader notices.
         let _ = self.to.send(frame).await;
     }
 }
 
-/// The streams of a connection, and what must run for them: it ends with the connection.
+/// Returns the incoming streams and the future that drives the connection until it closes.
 pub(super) fn serve<S: AsyncRead + AsyncWrite>(
     io: S,
 ) -> (mpsc::Receiver<Stream>, impl Future<Output = io::Result<()>>) {
@@ -102,12 +103,12 @@ async fn read<R: AsyncRead + Unpin>(mut from: R, new: mpsc::Sender<Stream>, to: 
                     open.insert(stream, sender);
                 }
                 output.send(Frame::Reply { stream }).await;
-                // Nobody wants further streams: the session is ending.
+                // The send fails only if the session is ending.
                 let _ = new.send(Stream { headers, input, output }).await;
             }
             Frame::Data { stream, end, data } => {
                 if let Some(reader) = open.get(&stream).filter(|_| !data.is_empty()) {
-                    // One that reads no more misses nothing.
+                    // The send fails only if the stream's reader is gone.
                     let _ = reader.send(data).await;
                 }
                 if end {
@@ -139,7 +140,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn streams_carry_headers_and_bytes_both_ways() {
+    async fn streams_carry_headers_and_data_both_ways() {
         let (ours, theirs) = tokio::io::duplex(1 << 16);
         let (mut streams, connection) = serve(ours);
         let (mut reader, mut writer) = tokio::io::split(theirs);
@@ -174,7 +175,7 @@ mod tests {
             stream.output.finish().await;
         };
         let (ended, seen, ()) = tokio::join!(connection, client, server);
-        ended.expect("it ends in order");
+        ended.expect("the connection closes cleanly");
         assert!(seen.contains(&Frame::Reply { stream: 1 }) && seen.contains(&Frame::Ping(9)), "{seen:?}");
         assert!(seen.contains(&Frame::Data { stream: 1, end: false, data: Bytes::from_static(b"hello") }), "{seen:?}");
         assert!(seen.contains(&Frame::Data { stream: 1, end: true, data: Bytes::new() }), "{seen:?}");

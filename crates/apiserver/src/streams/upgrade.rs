@@ -1,4 +1,4 @@
-//! From HTTP to a stream: which way the client wants, and how it is told. Main type: [`Way`].
+//! Negotiates the upgrade from HTTP to WebSocket or SPDY.
 
 use api::status::Status;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
@@ -6,22 +6,22 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 use super::websocket;
 use crate::{http::body::ReplyBody, request::head::Head, response::header_value, status::ApiError};
 
-/// Names the protocol within SPDY.
+/// The header that names the SPDY subprotocol.
 const STREAM_PROTOCOL: &str = "x-stream-protocol-version";
 
-/// A way that was agreed on.
+/// The negotiated transport.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Way {
-    /// WebSocket, with this protocol within.
+    /// WebSocket with this subprotocol.
     WebSocket(&'static str),
-    /// SPDY/3.1, with this protocol within.
+    /// SPDY/3.1 with this subprotocol.
     Spdy(&'static str),
 }
 
-/// What a client speaks that names no protocol, where that is among ours.
+/// The subprotocol of a client that names none. It is accepted only if it is in the server's list.
 pub(super) const UNNAMED: &str = "";
 
-/// Agrees with a client: of what it speaks, the first that we speak too.
+/// Picks the client's first supported subprotocol and builds the upgrade response.
 pub(super) fn agree(
     head: &Head,
     over_websocket: &[&'static str],
@@ -49,7 +49,8 @@ pub(super) fn agree(
     Err(ApiError::bad_request("Upgrade request required"))
 }
 
-/// Who named none is told none: what he did not offer would make him leave.
+/// Sets the subprotocol header, unless the client named none. A client disconnects if it gets one that it did not
+/// offer.
 fn name(headers: &mut HeaderMap, header: HeaderName, protocol: &'static str) {
     if protocol != UNNAMED {
         headers.insert(header, HeaderValue::from_static(protocol));

@@ -1,5 +1,4 @@
-//! WebSocket frames, as a server reads and writes them. Main types: [`Reader`], [`Writer`].
-//! Spec: RFC 6455. Left out: extensions; text is not checked to be UTF-8.
+//! Server-side WebSocket framing (RFC 6455). Extensions are not supported, and text is not validated as UTF-8.
 
 use std::{io, time::Duration};
 
@@ -11,31 +10,31 @@ use tungstenite::protocol::frame::{
     coding::{Control, Data, OpCode},
 };
 
-/// Bytes of one message: clients send some 32 KiB at once.
+/// Maximum message size. Clients send about 32 KiB at a time.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
-/// What a key is joined with, RFC 6455, 1.3.
+/// Appended to the client's key (RFC 6455 §1.3).
 const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-/// How long a client may take to say goodbye.
+/// How long to wait for the client's close frame.
 pub(super) const GOODBYE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The possible sizes of a masked frame header: with a 7-bit, a 16-bit and a 64-bit payload length.
 const HEADER_SIZES: [usize; 3] = [6, 8, 14];
 
-/// Status of a close that ends what was begun: anything else fails the client's command.
+/// The normal closure status. Any other status fails the client's command.
 pub(super) const NORMAL: u16 = 1000;
 
-/// What came.
+/// A received message.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Message {
-    /// Text or bytes.
+    /// A text or binary message.
     Data(Bytes),
-    /// To be answered with the same.
+    /// A ping, whose payload must be echoed.
     Ping(Bytes),
 }
 
-/// Answers a client's key.
+/// Returns the `Sec-WebSocket-Accept` value for a client's key.
 pub(super) fn accept(key: &str) -> String {
     let joined = format!("{key}{GUID}");
     STANDARD.encode(ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, joined.as_bytes()))
@@ -44,7 +43,7 @@ pub(super) fn accept(key: &str) -> String {
 /// Reads messages.
 pub(super) struct Reader<R> {
     from: R,
-    /// Fragments of a message.
+    /// The fragments of the current message.
     begun: BytesMut,
 }
 
@@ -53,7 +52,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         Self { from, begun: BytesMut::new() }
     }
 
-    /// The next message; `None` when the client has closed.
+    /// Returns the next message, or `None` when the client has closed the connection.
     pub(super) async fn next(&mut self) -> io::Result<Option<Message>> {
         loop {
             let mut head = [0; 2];
@@ -85,7 +84,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     async fn header(&mut self, start: [u8; 2]) -> io::Result<(FrameHeader, u64)> {
         // An unmasked header is shorter, so waiting for the rest of it could block.
         if start[1] & 0x80 == 0 {
-            return Err(invalid("a client's frame without a mask".to_owned()));
+            return Err(invalid("client frame is not masked".to_owned()));
         }
         let (mut bytes, mut filled) = ([0; HEADER_SIZES[2]], start.len());
         bytes[..filled].copy_from_slice(&start);
@@ -114,7 +113,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
 pub(super) struct Writer<W>(pub(super) W);
 
 impl<W: AsyncWrite + Unpin> Writer<W> {
-    /// Bytes; of two parts, so that a channel's number costs no copy.
+    /// Sends a binary message. It takes two parts so that prefixing a channel number needs no extra copy.
     pub(super) async fn binary(&mut self, first: &[u8], rest: &[u8]) -> io::Result<()> {
         self.frame(OpCode::Data(Data::Binary), first, rest).await
     }
@@ -123,10 +122,10 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         self.frame(OpCode::Data(Data::Text), text.as_bytes(), &[]).await
     }
 
-    /// Bytes of a numbered channel. Where the client knows text only, the number is a character and the bytes are base64.
+    /// Sends data on a numbered channel. For text-only clients, the number is a character and the data is base64.
     pub(super) async fn numbered(&mut self, channel: u8, bytes: &[u8], is_text: bool) -> io::Result<()> {
         match is_text {
-            // A client may ask for more channels than text has numbers for; it must not end us.
+            // A client can request more channels than there are characters. Wrap instead of panicking.
             true => self.text(&format!("{}{}", char::from(b'0'.wrapping_add(channel)), STANDARD.encode(bytes))).await,
             false => self.binary(&[channel], bytes).await,
         }
@@ -152,7 +151,7 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
     }
 }
 
-/// Takes apart what a client wrote to a numbered channel.
+/// Splits a client's message into its channel number and data.
 pub(super) fn numbered(message: &Bytes, is_text: bool) -> Option<(u8, Bytes)> {
     let first = *message.first()?;
     match is_text {
@@ -162,7 +161,7 @@ pub(super) fn numbered(message: &Bytes, is_text: bool) -> Option<(u8, Bytes)> {
 }
 
 fn too_large() -> io::Error {
-    invalid(format!("a message over {MESSAGE_BYTES_MAX} bytes"))
+    invalid(format!("message exceeds {MESSAGE_BYTES_MAX} bytes"))
 }
 
 fn invalid(what: String) -> io::Error {
@@ -191,12 +190,12 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_accepted_as_the_specification_says() {
+    fn accept_key_matches_rfc() {
         assert_eq!(accept("dGhlIHNhbXBsZSBub25jZQ=="), "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
     }
 
     #[tokio::test]
-    async fn messages_are_read_whole_and_nonsense_is_refused() {
+    async fn reassembles_messages_and_rejects_invalid_frames() {
         let data = |bytes: &'static [u8]| Message::Data(Bytes::from_static(bytes));
         check(&[masked(0x82, b"ab"), masked(0x81, b"")], &[data(b"ab"), data(b"")], false).await;
         let fragments = [masked(0x02, b"a"), masked(0x89, b"p"), masked(0x00, b"b"), masked(0x80, b"c")];
@@ -224,7 +223,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lengths_are_written_as_short_as_can_be() {
+    async fn uses_shortest_length_encoding() {
         for (length, head) in [(1, 2), (125, 2), (126, 4), (0xffff, 4), (0x10000, 10)] {
             let mut writer = Writer(Vec::new());
             writer.binary(&[7], &vec![0; length - 1]).await.expect("writes");

@@ -1,5 +1,6 @@
-//! Server-side apply: merges what a manager states, or creates it.
-//! Spec: <https://kubernetes.io/docs/reference/using-api/server-side-apply/>.
+//! Server-side apply: merges a manager's configuration into the object, or creates the object.
+//!
+//! See <https://kubernetes.io/docs/reference/using-api/server-side-apply/>.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use crate::{
     status::ApiError,
 };
 
-/// Applies one configuration.
+/// Handles an apply patch.
 pub(super) async fn answer(
     shared: &Arc<ServerState>,
     request: &Request,
@@ -35,7 +36,7 @@ pub(super) async fn answer(
     let ways = Ways {
         change: |old: &Value| managed_fields::applied(request, options, Some(old), &config),
         make: |uid: &str| made(request, options, &config, uid),
-        // Whose a field is has been said by then.
+        // Apply has already recorded field ownership.
         changed: |_, _, _, _| Ok(()),
         made: |_, _, _| Ok(()),
     };
@@ -44,7 +45,7 @@ pub(super) async fn answer(
     Ok(reply.warn(warnings).warn(told))
 }
 
-/// The object that a configuration makes of nothing.
+/// Builds a new object from an apply configuration.
 fn made(request: &Request, options: &WriteOptions, config: &Value, uid: &str) -> Result<Value, ApiError> {
     let target = &request.target;
     if target.sub.is_some() || !meta::uid(config).is_empty() {

@@ -1,6 +1,7 @@
-//! `pods/binding`, and `bindings` in the old way: says where a pod runs.
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/binding-v1/>.
-//! Leaves out ownership: a binding writes no fields in its sender's name.
+//! `pods/binding` and the legacy `bindings` resource, which assign a pod to a node. A binding does not record field
+//! ownership.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/binding-v1/>.
 
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ use crate::{
     status::ApiError,
 };
 
-/// Binds one pod.
+/// Binds a pod to a node.
 pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "CreateOptions")?;
     let (mut binding, mut warnings) = decode::object(&request, options.validation)?;
@@ -56,13 +57,13 @@ pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
     commit::run(shared, options.terms(), contended, decide).await.map(|reply| reply.warn(warnings))
 }
 
-/// 201 with a Status that says nothing but success.
+/// Returns a 201 with a plain success Status.
 pub(super) fn success() -> Reply {
     let status = json!({ "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201 });
     Reply::created(Object::Made(status))
 }
 
-/// A binding may name the very pod it is meant for.
+/// Checks the binding's optional UID and resource version against the pod.
 fn check_version(binding: &Value, pod: &Value) -> Result<(), ApiError> {
     let named = [
         ("UID", meta::uid(binding), meta::uid(pod)),

@@ -1,4 +1,4 @@
-//! DELETECOLLECTION: each object that the selectors take is deleted as if by its own request; answers with the list.
+//! DELETECOLLECTION: deletes each selected object as if by a separate request, and returns the list.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::{
     status::ApiError,
 };
 
-/// Deletes what is there now; what comes meanwhile stays.
+/// Deletes the objects that exist now. Objects created in the meantime are kept.
 pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = DeleteOptions::of(&request)?;
     let target = &request.target;

@@ -1,7 +1,7 @@
-//! Read, decide, propose; again where what was read has changed meanwhile.
+//! The optimistic write loop: read, decide, propose, and retry on conflict.
 //!
-//! A decision is a pure function of a [`View`]. It is first made on what this node has; a decision that writes
-//! nothing (an error, a no-op) is trusted only from a linearizable view, a write is guarded by what it read.
+//! A decision is a pure function of a [`View`], and is first made on local state. A write has preconditions on what it
+//! read. A decision that writes nothing (an error or a no-op) is only trusted if the view was linearizable.
 
 use std::sync::Arc;
 
@@ -15,33 +15,33 @@ use crate::{
     status::ApiError,
 };
 
-/// Times a decision is made before the client is told to try again. Only real contention on one object gets here.
+/// Attempts before the client gets a conflict error. Only heavy contention on one object reaches this limit.
 const MAX_TRIES: usize = 16;
 
-/// What is to be written, and what is said afterwards.
+/// A transaction and the reply to send after it commits.
 pub struct Write {
-    /// What must still hold.
+    /// The preconditions.
     pub guards: Vec<Guard>,
-    /// What changes.
+    /// The store operations.
     pub ops: Vec<Op>,
-    /// The answer, given the revision of the change.
+    /// Builds the reply from the committed revision and operations.
     pub reply: Box<dyn FnOnce(Revision, Vec<Op>) -> Reply + Send>,
 }
 
-/// A decision.
+/// The result of a decision.
 pub enum Step {
-    /// There is nothing to write.
+    /// Reply without writing.
     Done(Reply),
-    /// Write, then answer.
+    /// Write, then reply.
     Write(Write),
     /// An update that removes the last finalizer. The write deletes the object, but admission sees an update to this one.
     Finalize(Write, Value),
 }
 
-/// Runs a decision to its end that no webhook has a say in.
+/// Runs the write loop without webhooks.
 ///
 /// # Errors
-/// As [`attended`].
+/// See [`run_with_admission`].
 pub async fn run(
     shared: &Arc<ServerState>,
     terms: Terms,
@@ -51,11 +51,11 @@ pub async fn run(
     attended(shared, terms, contended, None, |view, _| decide(view)).await
 }
 
-/// Runs a decision to its end. Webhooks are asked about what would be written; where one changes the object, the decision is made
-/// on that.
+/// Runs the write loop, calling admission webhooks on the object to be written. If a webhook mutates the object, the
+/// decision is made again with the result.
 ///
 /// # Errors
-/// What the decision, a webhook or the store says; `contended` after too many changes by others.
+/// An error from the decision, a webhook or the store. `contended` after too many conflicts.
 pub async fn attended(
     shared: &Arc<ServerState>,
     terms: Terms,
@@ -113,7 +113,7 @@ pub async fn attended(
     Err(contended())
 }
 
-/// The revision of the object that is changed: a dry run leaves it.
+/// Returns the current revision of the written object, which a dry run reports unchanged.
 fn standing(write: &Write) -> Option<Revision> {
     let (Op::Put { key, .. } | Op::Delete(key)) = write.ops.first()? else { return None };
     write.guards.iter().find_map(|guard| match guard {
@@ -125,11 +125,11 @@ fn standing(write: &Write) -> Option<Revision> {
 fn done(step: Result<Step, ApiError>) -> Result<Reply, ApiError> {
     match step? {
         Step::Done(reply) => Ok(reply),
-        Step::Write(_) | Step::Finalize(..) => Err(ApiError::internal("a write was taken for an answer")),
+        Step::Write(_) | Step::Finalize(..) => Err(ApiError::internal("expected a reply, but the decision was a write")),
     }
 }
 
-/// `None` where a guard did not hold.
+/// Proposes the write. Returns `None` if a precondition failed.
 async fn propose(shared: &Arc<ServerState>, terms: Terms, mut write: Write) -> Result<Option<Reply>, ApiError> {
     if let Some(term) = terms.term {
         write.guards.push(Guard::Term(term));
@@ -139,7 +139,7 @@ async fn propose(shared: &Arc<ServerState>, terms: Terms, mut write: Write) -> R
     match shared.storage.propose(command).await? {
         Outcome::Applied { revision } => Ok(Some((write.reply)(revision, write.ops))),
         Outcome::Refused(Refusal::Guard(i)) if Some(i) == fenced => {
-            Err(ApiError::unavailable("the leadership in whose name this write came has ended"))
+            Err(ApiError::unavailable("the leadership term that issued this write has ended"))
         }
         Outcome::Refused(Refusal::Guard(_) | Refusal::Claimed { .. }) => Ok(None),
         Outcome::Refused(Refusal::Ceiling { name, value }) => {

@@ -1,4 +1,4 @@
-//! GET and LIST of ComponentStatuses, which are made when somebody asks.
+//! GET and LIST of ComponentStatuses, which are generated on request.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::{
 
 const WARNING: &str = "v1 ComponentStatus is deprecated in v1.19+";
 
-/// All parts of the control plane are as well as the quorum is.
+/// Reports all control plane components as healthy if there is a quorum.
 pub(super) async fn answer(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, ApiError> {
     let state = shared.storage.read(Freshness::Linearizable).await.map_err(|error| error.to_string());
     let (revision, error) = match &state {

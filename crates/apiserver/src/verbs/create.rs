@@ -22,10 +22,10 @@ use crate::{
     status::ApiError,
 };
 
-/// Names drawn for one `generateName` before the client is told to try again; upstream draws eight.
+/// Number of names to try for a `generateName` before returning a conflict, as upstream.
 const MAX_NAMES: usize = 8;
 
-/// Decodes and creates.
+/// Handles a create request.
 pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "CreateOptions")?;
     let (object, mut warnings) = decode::object(&request, options.validation)?;
@@ -33,7 +33,7 @@ pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
     create(shared, &request, &options, object).await.map(|reply| reply.warn(warnings))
 }
 
-/// Creates a decoded object (served form).
+/// Creates a decoded object in its served form.
 pub(crate) async fn create(
     shared: &Arc<ServerState>,
     request: &Request,
@@ -61,7 +61,7 @@ pub(crate) async fn create(
     Err(ApiError::name_generation(kind, meta::generate_name(&object)))
 }
 
-/// Creates a prepared object that has its name.
+/// Creates a prepared object whose name is set.
 async fn create_named(
     shared: &Arc<ServerState>,
     request: &Request,
@@ -69,7 +69,7 @@ async fn create_named(
     object: Value,
 ) -> Result<Reply, ApiError> {
     let kind = request.target.kind;
-    // What no other object has a say in is finished once, whatever happens meanwhile.
+    // If the result does not depend on other objects, compute it once instead of on every attempt.
     let early = !admission::mutates(kind) && kind.hooks.custom.is_none_or(|custom| !custom.converts);
     let early = early.then(|| finish(request, options, object.clone(), managed_fields::created)).transpose()?;
     let contended = || ApiError::contended(kind, meta::name(&object));
@@ -87,10 +87,10 @@ async fn create_named(
     made.map(|reply| unversioned(kind, options, reply))
 }
 
-/// Who owns which field of a new object.
+/// Records field ownership for a new object.
 pub(super) type Own = fn(&Request, &WriteOptions, &mut Value) -> Result<(), ApiError>;
 
-/// Completes a new object from what others say, finishes it and puts it where nothing is yet.
+/// Runs mutating admission on a new object, finishes it and decides the write.
 pub(super) fn complete_and_decide(
     shared: &Arc<ServerState>,
     view: &View,
@@ -103,10 +103,11 @@ pub(super) fn complete_and_decide(
     // A webhook may have changed the object since `prepare`.
     decode::check_lists(kind, &object, None)?;
     if admission::mutates(kind) {
-        // That there is no such namespace is told before anything else.
+        // Report a missing namespace before any other error.
         namespace_lifecycle::namespace_open(view, kind, meta::namespace(&object), meta::name(&object))?;
         kind.default(&mut object);
-        // Nobody owns what the cluster adds, so that nobody takes it away by not saying it again.
+        // Record ownership first. Fields added by admission have no manager, so a later apply that omits them does not
+        // remove them.
         own(request, options, &mut object)?;
         let guards = admission::mutate(&shared.config, view, kind, &mut object)?;
         let object = finish(request, options, object, |_, _, _| Ok(()))?;
@@ -116,7 +117,7 @@ pub(super) fn complete_and_decide(
     decide(shared, view, request, &object, Vec::new())
 }
 
-/// What a dry run would have made has no version.
+/// Removes the resource version from the result of a dry-run create.
 pub(super) fn unversioned(kind: &'static Kind, options: &WriteOptions, reply: Reply) -> Reply {
     let Answer::Object(Object::Stored(record)) = &reply.answer else { return reply };
     if !options.dry_run || reply.code != 201 {
@@ -127,7 +128,7 @@ pub(super) fn unversioned(kind: &'static Kind, options: &WriteOptions, reply: Re
     Reply { answer: Answer::Object(Object::Made(object)), ..reply }
 }
 
-/// Sets what a client may not say. The name may still be open.
+/// Sets the server-controlled metadata. The name may still be unset.
 pub(super) fn prepare(request: &Request, mut object: Value, uid: &str) -> Result<Value, ApiError> {
     if !meta::resource_version(&object).is_empty() {
         return Err(ApiError::bad_request("resourceVersion should not be set on objects to be created"));
@@ -142,15 +143,15 @@ pub(super) fn prepare(request: &Request, mut object: Value, uid: &str) -> Result
     Ok(object)
 }
 
-/// Defaults, validates and brings the object into its stored form.
+/// Defaults and validates the object, and converts it to its stored form.
 fn finish(request: &Request, options: &WriteOptions, mut object: Value, own: Own) -> Result<Value, ApiError> {
     let kind = request.target.kind;
     kind.default(&mut object);
-    // What the kind adds by itself, such as a Job's selector, is nobody's.
+    // Fields that the kind adds, such as a Job's selector, have no manager.
     own(request, options, &mut object)?;
     (kind.hooks.prepare_create)(&mut object, &Ctx { now: request.now });
     if kind.hooks.custom.is_some() {
-        // A status that nobody may give yet may still have defaults.
+        // A status that was dropped on create may still have defaults.
         kind.default(&mut object);
     }
     decode::validate(kind, &object)?;
@@ -159,7 +160,7 @@ fn finish(request: &Request, options: &WriteOptions, mut object: Value, own: Own
     Ok(object)
 }
 
-/// Puts it where nothing is yet.
+/// Decides the write, with the precondition that the name is unused.
 fn decide(
     shared: &Arc<ServerState>,
     view: &View,

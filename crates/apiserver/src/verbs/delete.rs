@@ -1,5 +1,7 @@
-//! DELETE: at once, or a deletionTimestamp where finalizers, grace or a namespace's content stand in the way.
-//! Spec: <https://kubernetes.io/docs/concepts/architecture/garbage-collection/>. When it goes is [`lifecycle`]'s to say.
+//! DELETE: removes the object, or sets its `deletionTimestamp` if finalizers, a grace period or a namespace's content
+//! block removal.
+//!
+//! See <https://kubernetes.io/docs/concepts/architecture/garbage-collection/>.
 
 use std::sync::Arc;
 
@@ -23,17 +25,17 @@ use crate::{
     status::{ApiError, resource},
 };
 
-/// Finalizer that keeps dependents.
+/// The finalizer that orphans dependents.
 const ORPHAN: &str = "orphan";
 
-/// Finalizer that waits for dependents.
+/// The finalizer that waits for dependents to be deleted.
 const FOREGROUND: &str = "foregroundDeletion";
 
-/// What clients are told that delete a Job and do not say what is to become of its pods.
+/// The warning for deleting a Job without a propagation policy.
 const PODS_STAY: &str = "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to remove them \
                          or set propagationPolicy=Orphan to suppress this warning";
 
-/// Deletes one object.
+/// Handles a delete request.
 pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = DeleteOptions::of(&request)?;
     let is_job = (request.target.kind.group, request.target.kind.plural) == ("batch", "jobs");
@@ -41,7 +43,7 @@ pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
     Ok(delete(shared, &request, &options).await?.warn(told))
 }
 
-/// Deletes the object that the request's target names.
+/// Deletes the request's target.
 pub(super) async fn delete(
     shared: &Arc<ServerState>,
     request: &Request,
@@ -59,7 +61,7 @@ pub(super) async fn delete(
     commit::attended(shared, terms, contended, attention, decide).await
 }
 
-/// What deleting an object writes. `last` notes on it why it ends, where it does not go at once.
+/// Decides the write for a deletion. If the object is not removed immediately, `annotate` can record the reason on it.
 pub(super) fn step(
     shared: &ServerState,
     view: &View,
@@ -112,16 +114,16 @@ fn preconditions(kind: &Kind, options: &DeleteOptions, old: &Value) -> Result<()
     Ok(())
 }
 
-/// Kinds whose dependents stay unless something else is asked for: older clients rely on it.
+/// Kinds that orphan their dependents by default, for compatibility with older clients.
 const ORPHANING: [(&str, &str); 2] = [("", "replicationcontrollers"), ("batch", "jobs")];
 
-/// What is done where nothing is asked for. What the object's own finalizers say comes first.
+/// Returns the kind's default propagation policy, unless the object's finalizers already specify one.
 fn by_kind(kind: &Kind, object: &Value) -> Option<Propagation> {
     let says = meta::finalizers(object).any(|one| one == ORPHAN || one == FOREGROUND);
     (!says && ORPHANING.contains(&(kind.group, kind.plural))).then_some(Propagation::Orphan)
 }
 
-/// Adds or takes away the garbage collector's finalizers; none asked for leaves them as they are.
+/// Sets the garbage collector's finalizers for `propagation`. `None` leaves them unchanged.
 fn finalizers(object: &mut Value, propagation: Option<Propagation>) {
     let Some(propagation) = propagation else { return };
     let others = meta::finalizers(object).filter(|f| *f != ORPHAN && *f != FOREGROUND);
@@ -134,7 +136,7 @@ fn finalizers(object: &mut Value, propagation: Option<Propagation>) {
     meta::set(object, "finalizers", (!all.is_empty()).then(|| all.into()));
 }
 
-/// Kinds whose deletion answers with the object, not with a Status; Kubernetes is not uniform here.
+/// Kinds whose deletion returns the object instead of a Status. Upstream is inconsistent here.
 const RETURNED: [(&str, &str); 11] = [
     ("", "persistentvolumeclaims"),
     ("", "persistentvolumes"),
@@ -153,7 +155,7 @@ fn is_returned(kind: &Kind) -> bool {
     kind.hooks.grace.is_some() || RETURNED.contains(&(kind.group, kind.plural))
 }
 
-/// Answers with the object as it was last: what kinds that know grace do, and [`RETURNED`].
+/// Replies with the object's final state. Used for kinds with a grace period and for [`RETURNED`].
 fn returned(mut last: Value) -> Box<dyn FnOnce(store::Revision, Vec<Op>) -> Reply + Send> {
     Box::new(move |revision, _| {
         meta::set_resource_version(&mut last, revision.0.to_string());
@@ -161,7 +163,7 @@ fn returned(mut last: Value) -> Box<dyn FnOnce(store::Revision, Vec<Op>) -> Repl
     })
 }
 
-/// Answers that it is gone.
+/// Replies with a success Status.
 fn removed(kind: &'static Kind, old: &Value) -> Box<dyn FnOnce(store::Revision, Vec<Op>) -> Reply + Send> {
     let (name, uid) = (meta::name(old).to_owned(), meta::uid(old).to_owned());
     Box::new(move |_, _| {

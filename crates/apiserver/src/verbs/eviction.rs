@@ -1,8 +1,8 @@
-//! `pods/eviction`: a deletion that a PodDisruptionBudget may refuse. Spec:
+//! `pods/eviction`: a deletion that a PodDisruptionBudget can reject. See
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/api-eviction/>.
 //!
-//! The pod's deletion and what it takes from its budget are one transaction, guarded by both as they were read: evictions
-//! through different nodes never take more than there is, and none is counted that did not happen.
+//! Deleting the pod and decrementing its budget are one transaction, with preconditions on both. Evictions through
+//! different nodes therefore never exceed the budget, and a failed eviction is never counted.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ use crate::{
 
 mod budget;
 
-/// Told on the pod while it ends.
+/// The condition set on an evicted pod.
 const CONDITION: Condition<'static> = Condition {
     r#type: "DisruptionTarget",
     status: "True",
@@ -41,7 +41,7 @@ const CONDITION: Condition<'static> = Condition {
     observed_generation: 0,
 };
 
-/// Evicts one pod.
+/// Handles an eviction request.
 pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let write = WriteOptions::of(&request, "CreateOptions")?;
     let (eviction, mut warnings) = decode::object(&request, write.validation)?;
@@ -55,7 +55,7 @@ pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
     let mut options = DeleteOptions::read(asked, &request.query)?;
     options.dry_run |= write.dry_run;
     let terms = Terms { dry_run: options.dry_run, ..write.terms() };
-    // A guard holds for budgets that were read. One that this node has not heard of yet would be passed over.
+    // Preconditions only cover budgets that were read. Catch up first, so that a new budget is not missed.
     shared.storage.read(Freshness::Linearizable).await?;
     let mut last = None;
     let decided = {
@@ -64,18 +64,18 @@ pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
     };
     match (decided, last) {
         (Ok(_), _) => Ok(success().warn(warnings)),
-        // Too many at a time for one budget, or for a pod that becomes ready: to try again is all there is to do.
+        // Contention on the budget, or on a pod that is becoming ready. The client can only retry.
         (Err(error), Some(budget)) if is_contended(&error, &options) => Err(budget::busy(&budget)),
         (Err(error), _) => Err(error),
     }
 }
 
-/// Whether it was others' doing that it did not come to a write, rather than a version that the client asked for.
+/// Returns whether the error was caused by concurrent writes rather than by the client's precondition.
 fn is_contended(error: &ApiError, options: &DeleteOptions) -> bool {
     error.code() == 409 && options.version.is_none() && error.retry_after.is_some()
 }
 
-/// What one try writes; `last` is told the budget that it looked at.
+/// Decides the write for one attempt, and stores the name of the budget that it read in `last_budget`.
 fn step(
     shared: &ServerState,
     view: &View,
@@ -102,7 +102,7 @@ fn step(
     Ok(step)
 }
 
-/// Whether no budget is asked: the pod serves nobody, or is on its way out already.
+/// Returns whether budgets do not apply, because the pod is pending, finished or already terminating.
 fn is_free(evicted: &Value) -> bool {
     let phase = evicted.pointer("/status/phase").and_then(Value::as_str);
     phase == Some("Pending") || pod::is_terminal(evicted) || meta::is_being_deleted(evicted)

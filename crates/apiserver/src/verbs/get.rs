@@ -12,7 +12,7 @@ use crate::{
     status::ApiError,
 };
 
-/// Answers with the object as stored.
+/// Returns the stored object.
 pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let target = &request.target;
     let freshness = resource_version::freshness(request.query.get("resourceVersion"))?;

@@ -1,8 +1,9 @@
-//! How objects end. At once; or after their finalizers; or, where the kind knows grace, once the time they are given is
-//! over or cut short. Namespaces end in two steps: first they take in nothing new, then, emptied, they go.
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-termination>,
+//! Object deletion. An object is removed immediately, after its finalizers are gone, or after its grace period if the
+//! kind has one. A namespace first stops accepting new objects and is removed once it is empty. Removing finalizers,
+//! emptying namespaces and stopping containers happen elsewhere.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-termination> and
 //! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/namespace-v1/>.
-//! Leaves out who takes finalizers off, empties namespaces and ends containers.
 
 use api::{
     kinds::{Kind, namespace::NAMESPACE},
@@ -11,14 +12,14 @@ use api::{
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-/// Seconds meant by a negative grace period: nearly none, yet not "at once".
+/// The grace period used in place of a negative one: minimal, but not an immediate deletion.
 const SHORTEST_SECONDS: i64 = 1;
 
 fn is_namespace(kind: &Kind) -> bool {
     kind.plural == NAMESPACE.plural && kind.group == NAMESPACE.group
 }
 
-/// Does anything keep the object (either form) from being removed?
+/// Returns whether finalizers or a grace period block removal. Accepts the stored or the served form.
 pub(crate) fn pending(kind: &Kind, object: &Value) -> bool {
     let spec = object.pointer("/spec/finalizers").and_then(Value::as_array);
     meta::finalizers(object).next().is_some()
@@ -26,7 +27,7 @@ pub(crate) fn pending(kind: &Kind, object: &Value) -> bool {
         || (kind.hooks.grace.is_some() && meta::is_being_deleted(object) && seconds_left(object) > 0)
 }
 
-/// Begins or hastens an object's end; true where it goes at once.
+/// Starts deletion or shortens the grace period. Returns `true` if the object can be removed now.
 pub(crate) fn end(kind: &Kind, object: &mut Value, asked: Option<i64>, now: Timestamp) -> bool {
     let asked = asked.map(|seconds| if seconds < 0 { SHORTEST_SECONDS } else { seconds });
     match kind.hooks.grace {
@@ -44,7 +45,7 @@ fn seconds_left(object: &Value) -> i64 {
     seconds.and_then(Value::as_i64).unwrap_or_default()
 }
 
-/// Time once given can only become less.
+/// A grace period can only be shortened.
 fn hasten(object: &mut Value, asked: Option<i64>) {
     let given = seconds_left(object);
     let Some(seconds) = asked.filter(|seconds| *seconds < given) else { return };
@@ -75,7 +76,7 @@ fn begin(kind: &Kind, object: &mut Value, now: Timestamp) {
     }
 }
 
-/// Being deleted is a new generation of what counts them.
+/// Deletion increments the generation of objects that have one.
 fn count(object: &mut Value) {
     let generation = meta::generation(object);
     if generation > 0 {
@@ -91,7 +92,8 @@ mod tests {
 
     const NOW: &str = "2026-01-01T00:00:00Z";
 
-    /// `(deletionTimestamp, deletionGracePeriodSeconds)` after a deletion, and whether it goes at once.
+    /// Checks `(deletionTimestamp, deletionGracePeriodSeconds)` after a delete, and whether the object is removed
+    /// immediately.
     fn check(kind: &Kind, mut object: Value, asked: Option<i64>, expect: (&str, Option<i64>, bool)) -> Value {
         let told = object.to_string();
         let gone = end(kind, &mut object, asked, NOW.parse().expect("a time"));
@@ -109,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_running_pod_is_given_time_which_can_only_become_less() {
+    fn grace_period_can_only_be_shortened() {
         let dying = check(&POD, pod("n", "Running"), None, ("2026-01-01T00:00:30Z", Some(30), false));
         assert_eq!(meta::generation(&dying), 2);
         let same = check(&POD, dying.clone(), Some(60), ("2026-01-01T00:00:30Z", Some(30), false));
@@ -123,14 +125,14 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_a_pod_that_nobody_runs() {
+    fn pod_that_is_not_running_is_deleted_immediately() {
         check(&POD, pod("", "Pending"), None, (NOW, Some(0), true));
         check(&POD, pod("n", "Succeeded"), Some(60), (NOW, Some(0), true));
         check(&POD, pod("n", "Failed"), None, (NOW, Some(0), true));
     }
 
     #[test]
-    fn finalizers_hold_an_object_whatever_its_grace() {
+    fn finalizers_block_removal_regardless_of_grace() {
         let mut held = pod("n", "Running");
         held["metadata"]["finalizers"] = json!(["example.com/a"]);
         let dying = check(&POD, held, Some(0), (NOW, Some(0), false));

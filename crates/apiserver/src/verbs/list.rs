@@ -1,5 +1,6 @@
-//! LIST: a collection at one revision, in pages if asked.
-//! Spec: <https://kubernetes.io/docs/reference/using-api/api-concepts/#retrieving-large-results-sets-in-chunks>.
+//! LIST: returns a collection at one revision, optionally in pages.
+//!
+//! See <https://kubernetes.io/docs/reference/using-api/api-concepts/#retrieving-large-results-sets-in-chunks>.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::{
     status::ApiError,
 };
 
-/// Answers with what the selectors take.
+/// Handles a list request.
 pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let target = &request.target;
     let selection = Selection::of(target.kind, &target.namespace, &request.query)?;
@@ -32,13 +33,13 @@ pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
 
 fn limit(text: Option<&str>) -> Result<usize, ApiError> {
     let number: i64 = text.unwrap_or("0").parse().map_err(|_| {
-        ApiError::bad_request(format!("limit: invalid value {:?}: give a whole number", text.unwrap_or_default()))
+        ApiError::bad_request(format!("limit: invalid value {:?}: must be an integer", text.unwrap_or_default()))
     })?;
-    // Fewer than none are all, as upstream has it.
+    // As upstream, a negative limit means no limit.
     Ok(usize::try_from(number).unwrap_or(0))
 }
 
-/// The state to list, and where to go on in it.
+/// Returns the view to list and the position to continue from.
 async fn start(
     shared: &Arc<ServerState>,
     request: &Request,
@@ -70,16 +71,16 @@ async fn view(shared: &Arc<ServerState>, wanted: Wanted) -> Result<View, ApiErro
     }
 }
 
-/// The state of one revision, on whichever node it was first asked for; `None` where it is too old.
+/// Returns the view at `revision`, whichever node served the first page, or `None` if it is too old.
 async fn exactly(shared: &Arc<ServerState>, revision: Revision) -> Result<Option<View>, ApiError> {
     shared.storage.read(Freshness::AtLeast(revision)).await?;
     Ok(shared.begun.view(revision).or_else(|| shared.storage.as_of(revision)))
 }
 
-/// One page of what a version of a kind has; no limit is 0.
+/// Returns one page of the selected objects. A `limit` of 0 means no limit.
 ///
 /// # Errors
-/// Where objects have to be converted to tell, and cannot be.
+/// Fails if the selector needs converted objects and the conversion fails.
 pub(crate) async fn select(
     shared: &ServerState,
     kind: &'static Kind,
@@ -102,15 +103,15 @@ pub(crate) async fn select(
     Ok(items)
 }
 
-/// Where the page after this record begins.
+/// Returns the token for the page after `last`.
 fn next(view: &View, last: Option<&Arc<Record>>, place: Option<&Place>, now: Timestamp) -> Place {
-    // A list that goes on after its revision was forgotten is consistent from here on.
+    // A list that continues after its revision expired is consistent from this page on.
     let begun = place.and_then(|place| Some((place.revision?, place.since)));
     let (revision, since) = begun.unwrap_or_else(|| (view.revision(), now.as_second()));
     Place { revision: Some(revision), after: last.map(|record| record.key.to_string()).unwrap_or_default(), since }
 }
 
-/// One page; no limit is 0.
+/// Returns one page. A `limit` of 0 means no limit.
 fn page(view: &View, selection: &Selection, limit: usize, place: Option<&Place>, now: Timestamp) -> Items {
     let after = place.map(|p| p.after.as_str());
     let mut wanted = candidates(view, selection, after).filter(|record| selection.takes(record));
@@ -123,7 +124,7 @@ fn page(view: &View, selection: &Selection, limit: usize, place: Option<&Place>,
     Items { revision, records, continue_token: if more { next.token() } else { String::new() }, remaining }
 }
 
-/// Records of the scope in key order, through its index where it has one.
+/// Returns the records in the scope in key order, using its index if it has one.
 fn candidates<'a>(
     view: &'a View,
     selection: &'a Selection,

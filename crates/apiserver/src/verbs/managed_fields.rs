@@ -1,5 +1,6 @@
-//! Who owns which field: `metadata.managedFields`, kept by every writer; server-side apply.
-//! Spec: <https://kubernetes.io/docs/reference/using-api/server-side-apply/>.
+//! Field ownership: maintains `metadata.managedFields` on every write, and implements server-side apply.
+//!
+//! See <https://kubernetes.io/docs/reference/using-api/server-side-apply/>.
 
 use api::{
     facts::Type,
@@ -14,20 +15,20 @@ use crate::{
     status::ApiError,
 };
 
-/// A new object belongs to its creator.
+/// Records the creator as the manager of a new object's fields.
 pub(crate) fn created(request: &Request, options: &WriteOptions, object: &mut Value) -> Result<(), ApiError> {
     record(request, options, |ty, writer| managed::update(None, object, ty, writer))
 }
 
-/// What a writer changed is his.
+/// Records the writer as the manager of the fields that it changed.
 pub(crate) fn updated(request: &Request, options: &WriteOptions, old: &Value, new: &mut Value) -> Result<(), ApiError> {
     record(request, options, |ty, writer| managed::update(Some(old), new, ty, writer))
 }
 
-/// The object that applying a configuration makes of the live one.
+/// Applies a configuration to the live object and returns the result.
 ///
 /// # Errors
-/// As [`api::apply::apply`].
+/// See [`api::apply::apply`].
 pub(crate) fn applied(
     request: &Request,
     options: &WriteOptions,
@@ -46,7 +47,7 @@ fn record<T>(
     run: impl FnOnce(&'static Type, &Writer<'_>) -> T,
 ) -> Result<T, ApiError> {
     let kind = request.target.kind;
-    let ty = kind.ty().ok_or_else(|| ApiError::internal("the kind has no type facts"))?;
+    let ty = kind.ty().ok_or_else(|| ApiError::internal("the kind has no schema"))?;
     let (time, api_version) = (meta::time(options.now), kind.api_version());
     let subresource = request.target.sub.map_or("", |sub| sub.name);
     let writer = Writer {
@@ -59,7 +60,7 @@ fn record<T>(
     Ok(run(ty, &writer))
 }
 
-/// Top-level fields that a write to this part cannot change.
+/// Returns the top-level fields that a write to this subresource cannot change.
 fn ignored(kind: &Kind, subresource: &str) -> &'static [&'static str] {
     match subresource {
         "" if kind.subresource("status").is_some() => &["status"],

@@ -17,11 +17,11 @@ use crate::{
     status::ApiError,
 };
 
-/// Patches that custom kinds take.
+/// The patch types that custom resources support.
 const PATCHES_OF_CUSTOM: &[&str] =
     &["application/json-patch+json", "application/merge-patch+json", "application/apply-patch+yaml"];
 
-/// Patches one object.
+/// Handles a patch request.
 pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "PatchOptions")?;
     if request.body_type == BodyType::Apply {
@@ -29,7 +29,7 @@ pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
     }
     let patch = match request.body_type {
         BodyType::JsonPatch => (Value::Null, Vec::new()),
-        // Nobody says how their lists merge but for apply.
+        // Custom resources have no patch strategy for lists, except in server-side apply.
         BodyType::StrategicPatch if request.target.kind.hooks.custom.is_some() => {
             return Err(ApiError::unsupported_media(PATCHES_OF_CUSTOM));
         }
@@ -45,7 +45,8 @@ pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
     Ok(reply.warn(warnings.into_inner()))
 }
 
-/// The object that a patch makes of the old one, and what to warn of. `patch`: what it says, and what it says twice.
+/// Applies the patch to `old`, and returns the result and warnings. The third argument holds the parsed patch and its
+/// duplicate fields.
 fn patched(
     request: &Request,
     options: &WriteOptions,
@@ -53,7 +54,7 @@ fn patched(
     old: &Value,
 ) -> Result<(Value, Vec<String>), ApiError> {
     let target = &request.target;
-    let ty = target.kind.ty().ok_or_else(|| ApiError::internal("the kind has no type facts"))?;
+    let ty = target.kind.ty().ok_or_else(|| ApiError::internal("the kind has no schema"))?;
     let mut new = old.clone();
     match request.body_type {
         BodyType::JsonPatch => api::patch::json(&mut new, &request.body)?,
@@ -76,7 +77,7 @@ fn patched(
     Ok((new, if options.validation == Mode::Warn { complaints } else { Vec::new() }))
 }
 
-/// 422, as upstream has it: the patch is at fault, not a field.
+/// Returns a 422 that blames the patch rather than a field, as upstream.
 fn refused(shown: String, error: &DecodeError) -> ApiError {
     let mut errors = Errors::new();
     errors.invalid(&Path::new("patch"), shown, error.to_string());

@@ -1,5 +1,5 @@
-//! The one path of every request on an object, whoever sends it: from [`Request`] to [`Reply`].
-//! Authorization comes first, then the verb. HTTP is in front of it ([`crate::serve`]), or nothing is ([`crate::client`]).
+//! The pipeline for resource requests, from [`Request`] to [`Reply`]: authorization, then the verb's handler. HTTP
+//! requests and the in-process client both use it.
 
 use std::sync::Arc;
 
@@ -13,10 +13,10 @@ use crate::{
     verbs,
 };
 
-/// Authorizes and answers one request.
+/// Authorizes and handles a request.
 ///
 /// # Errors
-/// What the client is to be told.
+/// The API error for the client.
 pub async fn run(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     if !request.target.serves(request.verb) {
         return Err(ApiError::method_not_allowed());
@@ -25,10 +25,10 @@ pub async fn run(shared: &Arc<ServerState>, request: Request) -> Result<Reply, A
     answer(shared, request).await
 }
 
-/// Answers one request that is authorized.
+/// Handles a request that is already authorized.
 ///
 /// # Errors
-/// What the client is to be told.
+/// The API error for the client.
 pub(crate) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let old = deprecated(&request);
     let remarks = request.remarks.clone();
@@ -41,7 +41,7 @@ pub(crate) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
     Ok(reply.warn(old).warn(remarks.warnings(shared).await))
 }
 
-/// Tells a client that the kind it asks for, or this version of it, has a successor.
+/// Returns a deprecation warning if the requested kind or version is deprecated.
 fn deprecated(request: &Request) -> Option<String> {
     const WARNING: &str = "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice";
     let kind = request.target.kind;

@@ -1,5 +1,6 @@
-//! What `resourceVersion` and `resourceVersionMatch` ask of a read.
-//! Spec: <https://kubernetes.io/docs/reference/using-api/api-concepts/#resource-versions>.
+//! The semantics of `resourceVersion` and `resourceVersionMatch` for reads.
+//!
+//! See <https://kubernetes.io/docs/reference/using-api/api-concepts/#resource-versions>.
 
 use std::sync::Arc;
 
@@ -8,19 +9,19 @@ use store::{Freshness, Revision};
 
 use crate::{http::query::Query, state::ServerState, status::ApiError};
 
-/// Which state a list is made from.
+/// The revision that a list is served from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wanted {
-    /// The newest under this condition.
+    /// The latest revision with this freshness.
     Newest(Freshness),
-    /// Exactly this one.
+    /// Exactly this revision.
     Exactly(Revision),
 }
 
-/// A revision as clients write it.
+/// Parses a resource version.
 ///
 /// # Errors
-/// 400 where it is no number.
+/// 400 if it is not a number.
 pub fn parse(text: &str) -> Result<Revision, ApiError> {
     let number = text.parse().map_err(|_| {
         ApiError::bad_request(format!(
@@ -30,10 +31,10 @@ pub fn parse(text: &str) -> Result<Revision, ApiError> {
     Ok(Revision(number))
 }
 
-/// How fresh a GET must be.
+/// Returns the freshness that a GET requires.
 ///
 /// # Errors
-/// As [`parse`].
+/// See [`parse`].
 pub fn freshness(version: Option<&str>) -> Result<Freshness, ApiError> {
     Ok(match version.map(parse).transpose()? {
         None => Freshness::Linearizable,
@@ -42,10 +43,10 @@ pub fn freshness(version: Option<&str>) -> Result<Freshness, ApiError> {
     })
 }
 
-/// Which state a LIST asks for.
+/// Returns the revision that a LIST requires.
 ///
 /// # Errors
-/// 400 and 422 where the parameters contradict each other.
+/// 400 or 422 if the parameters are inconsistent.
 pub fn of_list(query: &Query) -> Result<Wanted, ApiError> {
     let (version, rule) = (query.get("resourceVersion"), query.get("resourceVersionMatch"));
     let continued = query.get("continue").is_some();
@@ -72,14 +73,14 @@ pub fn of_list(query: &Query) -> Result<Wanted, ApiError> {
     }
 }
 
-/// What a stale answer is told with.
+/// Returns a warning if this node's state may be stale.
 #[must_use]
 pub fn age_warning(shared: &Arc<ServerState>) -> Option<String> {
     let behind = shared.storage.behind()?;
-    Some(format!("this node has heard from no leader for {} s; the answer may be that old", behind.as_secs()))
+    Some(format!("this node has had no contact with a leader for {} s; the response may be stale by that much", behind.as_secs()))
 }
 
-/// 422 on a parameter that may not be given.
+/// Returns the 422 error for a forbidden parameter.
 #[must_use]
 pub fn refuse(field: &str, why: &str) -> ApiError {
     let mut errors = Errors::new();
@@ -102,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn asks_for_the_state_kubernetes_would_give() {
+    fn list_semantics_match_upstream() {
         use Freshness::*;
         check("", Ok(Wanted::Newest(Linearizable)));
         check("limit=5", Ok(Wanted::Newest(Linearizable)));

@@ -1,5 +1,6 @@
-//! Kinds that are questions: answered from what is known, never stored.
-//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/authorization/#checking-api-access>.
+//! Token, subject and access reviews. These kinds are evaluated and never stored.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/authorization/#checking-api-access>.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::{
     status::ApiError,
 };
 
-/// Answers a review.
+/// Handles a review request.
 pub(crate) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "CreateOptions")?;
     let (mut object, warnings) = decode::object(&request, options.validation)?;
@@ -44,7 +45,7 @@ async fn answered(shared: &Arc<ServerState>, request: &Request, object: Value) -
             authorizer::catch_up(shared, user).await;
             Ok(shared.rules.with(|_, all| review::subject_access(object, all)))
         }
-        other => Err(ApiError::internal(format!("nobody answers a {other}"))),
+        other => Err(ApiError::internal(format!("no handler for review kind {other}"))),
     }
 }
 

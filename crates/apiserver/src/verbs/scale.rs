@@ -1,5 +1,6 @@
-//! `scale` of any kind that has it: a view of the object that says how many pods there are to be.
-//! Spec: `Scale` of <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/deployment-v1/>.
+//! The `scale` subresource of any kind that has one.
+//!
+//! See `Scale` in <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/deployment-v1/>.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use crate::{
     status::ApiError,
 };
 
-/// Reads, replaces or patches the scale of one object.
+/// Handles a get, update or patch of an object's scale.
 pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let kind = request.target.kind;
     let reply = match request.verb {
@@ -55,14 +56,14 @@ async fn patch(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, Ap
     update::change(shared, request, &options, change, managed_fields::updated).await
 }
 
-/// The scale that a patch makes of the present one. Applied configurations are merged: a scale has one field to own.
+/// Applies the patch to the current scale. An apply is treated as a merge, because a Scale has only one field to own.
 fn patched(request: &Request, options: &WriteOptions, old: &Value) -> Result<Value, ApiError> {
     let kind = request.target.kind;
     let mut wanted = scale::of(kind, old);
     match request.body_type {
         BodyType::JsonPatch => api::patch::json(&mut wanted, &request.body)?,
         BodyType::StrategicPatch => {
-            let ty = facts::ty(scale::TYPE).ok_or_else(|| ApiError::internal("Scale has no type facts"))?;
+            let ty = facts::ty(scale::TYPE).ok_or_else(|| ApiError::internal("Scale has no schema"))?;
             api::patch::strategic(&mut wanted, &request.body, ty)?;
         }
         BodyType::Apply => {

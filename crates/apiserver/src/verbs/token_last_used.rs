@@ -1,6 +1,7 @@
-//! Notes on Secrets on which day their tokens were last used, so that one that nobody needs can be found. Main function: [`note`].
-//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#auto-generated-legacy-serviceaccount-token-clean-up>.
-//! Leaves out the warning for tokens that early releases of Kubernetes made by themselves: there are none here.
+//! Labels token Secrets with the day of their last use, so that unused ones can be found. See
+//! <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#auto-generated-legacy-serviceaccount-token-clean-up>.
+//!
+//! There is no warning for auto-generated legacy tokens, because Mesh never generates them.
 
 use std::sync::Arc;
 
@@ -30,13 +31,13 @@ use crate::{
     state::ServerState,
 };
 
-/// Notes the use of a token that lies in a Secret, once a day, beside the request.
+/// Records the use of a legacy token in the background, at most once a day.
 pub(crate) fn note(shared: &Arc<ServerState>, view: &View, claims: &Claims, now: Timestamp) {
     let Some(name) = claims.lies_in() else { return };
     let namespace = claims.bound.namespace.clone();
     let Some(secret) = stored(view, "secrets", &namespace, name) else { return };
     let Some(today) = use_to_note(&secret, now) else { return };
-    // One at a time: the first request of a day is followed by many before its note is read here.
+    // One update at a time, because many requests can arrive before the day's first update is visible here.
     let Ok(turn) = Arc::clone(&shared.tokens.noting).try_acquire_owned() else { return };
     let shared = Arc::clone(shared);
     let patch = json!({ "metadata": { "uid": meta::uid(&secret), "labels": { LAST_USED: today } } });
@@ -58,7 +59,7 @@ pub(crate) fn note(shared: &Arc<ServerState>, view: &View, claims: &Claims, now:
         };
         let noted = pipeline::run(&shared, request).await;
         if let Err(error) = noted {
-            debug!(%error, namespace, secret = meta::name(&secret), "use of a token not noted");
+            debug!(%error, namespace, secret = meta::name(&secret), "cannot record the last use of a token");
         }
     });
 }

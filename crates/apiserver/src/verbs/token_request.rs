@@ -1,5 +1,6 @@
-//! `serviceaccounts/token`: signs a token for a ServiceAccount, bound to it and perhaps to a pod, secret or node.
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/authentication-resources/token-request-v1/>.
+//! `serviceaccounts/token`: issues a token that is bound to a ServiceAccount, and optionally to a pod, secret or node.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/authentication-resources/token-request-v1/>.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ use crate::{
     status::ApiError,
 };
 
-/// Answers with a token.
+/// Handles a TokenRequest.
 pub(crate) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "CreateOptions")?;
     let (mut asked, warnings) = decode::object(&request, options.validation)?;

@@ -1,5 +1,6 @@
-//! UPDATE, and what every change of an existing object shares with it: [`change`].
-//! Spec: <https://kubernetes.io/docs/reference/using-api/api-concepts/#update-mechanism-update>.
+//! UPDATE, and the logic in [`change`] that all modifications of an existing object share.
+//!
+//! See <https://kubernetes.io/docs/reference/using-api/api-concepts/#update-mechanism-update>.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -25,7 +26,7 @@ use crate::{
     status::ApiError,
 };
 
-/// Decodes and replaces.
+/// Handles an update request.
 pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "UpdateOptions")?;
     let (mut object, warnings) = decode::object(&request, options.validation)?;
@@ -42,14 +43,14 @@ pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
     Ok(reply.warn(warnings).warn(told))
 }
 
-/// The object that a PUT makes of nothing; which version it was to replace does not matter.
+/// Prepares the object for a PUT that creates it. Its resource version is ignored.
 fn made(request: &Request, mut object: Value, uid: &str) -> Result<Value, ApiError> {
     check_uid(request, &object, "")?;
     meta::set(&mut object, "resourceVersion", None);
     create::prepare(request, object, uid)
 }
 
-/// An object may say which one of its name it means.
+/// Checks the object's optional UID precondition.
 fn check_uid(request: &Request, object: &Value, found: &str) -> Result<(), ApiError> {
     let uid = meta::uid(object);
     if uid.is_empty() || uid == found {
@@ -59,7 +60,7 @@ fn check_uid(request: &Request, object: &Value, found: &str) -> Result<(), ApiEr
     Err(ApiError::conflict(request.target.kind, &request.target.name, &why))
 }
 
-/// An object may say which version it replaces, and has to where its kind wants that.
+/// Checks the object's resource version, which is required unless the kind allows unconditional updates.
 fn check_version(kind: &Kind, name: &str, object: &Value, found: &str) -> Result<(), ApiError> {
     match meta::resource_version(object) {
         "" | "0" if kind.hooks.unconditional_update => Ok(()),
@@ -73,10 +74,11 @@ fn check_version(kind: &Kind, name: &str, object: &Value, found: &str) -> Result
     }
 }
 
-/// Who owns which field after a change: `(kind, sub, options, old, new)`, all in served form.
+/// Records field ownership after a change. The arguments are the request, its options, and the old and new objects in
+/// served form.
 pub(crate) type Own = fn(&Request, &WriteOptions, &Value, &mut Value) -> Result<(), ApiError>;
 
-/// Changes an existing object: `make` turns the old served form into the new one.
+/// Modifies an existing object. `make` computes the new served form from the old one.
 pub(crate) async fn change(
     shared: &Arc<ServerState>,
     request: &Request,
@@ -104,7 +106,7 @@ pub(crate) async fn change(
     commit::attended(shared, options.terms(), contended, attention, decide).await
 }
 
-/// Carries over, defaults, validates; served form.
+/// Carries over metadata, then defaults and validates the object in its served form.
 pub(super) fn finish(
     request: &Request,
     options: &WriteOptions,
@@ -131,7 +133,7 @@ pub(super) fn finish(
     Ok(new)
 }
 
-/// Metadata that a client may leave out, and may not change.
+/// Copies the metadata that a client may omit but not change.
 fn carry_over(new: &mut Value, old: &Value) {
     let is_set = |object: &Value, field| !meta::get(object).and_then(|m| m.get(field)).is_none_or(Value::is_null);
     let mut keep = |field| meta::set(new, field, meta::get(old).and_then(|m| m.get(field)).cloned());
@@ -146,7 +148,7 @@ fn carry_over(new: &mut Value, old: &Value) {
     }
 }
 
-/// What is to be written for the new object: nothing where it says the same, a deletion where it was the last obstacle to one.
+/// Decides the write: nothing if the object is unchanged, or a deletion if its last finalizer was removed.
 pub(super) fn step(
     shared: &Arc<ServerState>,
     view: &View,
@@ -186,14 +188,14 @@ pub(super) fn step(
     Ok(Step::Write(Write { guards, ops, reply }))
 }
 
-/// What the writer of a change is told of the whole object.
+/// Returns the kind's warnings about the updated object.
 fn warnings(request: &Request, old: &Value, new: &Value) -> Vec<String> {
     let hooks = &request.target.kind.hooks;
     let again = request.target.sub.is_none() && (hooks.warns_again)(new, old);
     if again { (hooks.warnings)(new) } else { Vec::new() }
 }
 
-/// Answers with the object as it was last.
+/// Replies with the object's final state.
 fn gone(mut last: Value) -> Box<dyn FnOnce(store::Revision, Vec<Op>) -> Reply + Send> {
     Box::new(move |revision, _| {
         meta::set_resource_version(&mut last, revision.0.to_string());

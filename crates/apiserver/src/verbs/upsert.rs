@@ -1,4 +1,4 @@
-//! Changes an object, or makes it where there is none: apply, and PUT of some kinds. Main function: [`answer`].
+//! Updates an object, or creates it if it does not exist. Used by apply, and by PUT for some kinds.
 
 use std::sync::Arc;
 
@@ -14,19 +14,19 @@ use crate::{
     status::ApiError,
 };
 
-/// What is made of either.
+/// The callbacks for the update case and the create case.
 pub(super) struct Ways<C, M> {
-    /// Of the object that is there; served form.
+    /// Computes the new served form from the existing object.
     pub(super) change: C,
-    /// Of nothing, under this uid; prepared.
+    /// Builds a prepared new object with the given UID.
     pub(super) make: M,
-    /// Who owns which field after a change.
+    /// Records field ownership after an update.
     pub(super) changed: update::Own,
-    /// Who owns which field of a new one.
+    /// Records field ownership of a new object.
     pub(super) made: create::Own,
 }
 
-/// Does one or the other.
+/// Updates or creates the request's target.
 pub(super) async fn answer<C, M>(
     shared: &Arc<ServerState>,
     request: &Request,
@@ -41,13 +41,13 @@ where
     let key = object::key(target.kind, &target.namespace, &target.name);
     let contended = || ApiError::contended(target.kind, &target.name);
     let uid = uuid::Uuid::new_v4().to_string();
-    // A part of what is not there is never made.
+    // A write to a subresource never creates the object.
     let may_create = |rules: &Rules| match target.sub {
         Some(_) => Ok(()),
         None => rules.may(&request.user, Verb::Create, target, &request.query),
     };
     if shared.storage.read(Freshness::Any).await?.get(&key).is_none() {
-        // Asked before it is decided, since a right that was granted a moment ago may have to be waited for.
+        // Authorize before deciding, because a newly granted permission may require waiting for the index.
         authorizer::ask(shared, &request.user, may_create).await?;
     }
     let decide = |view: &View, attended: Option<&Value>| match view.get(&key) {

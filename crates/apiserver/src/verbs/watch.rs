@@ -1,7 +1,8 @@
-//! WATCH: what changes in a collection, as it happens. Main type: [`Feed`].
-//! Spec: <https://kubernetes.io/docs/reference/using-api/api-concepts/#efficient-detection-of-changes>.
+//! WATCH: streams the changes of a collection. See
+//! <https://kubernetes.io/docs/reference/using-api/api-concepts/#efficient-detection-of-changes>.
 //!
-//! A feed yields changes, not bytes: [`crate::render`] writes them, the in-process client takes them as they are.
+//! A [`WatchStream`] yields changes rather than bytes. The HTTP layer renders them, and the in-process client uses them
+//! directly.
 
 use std::{collections::VecDeque, pin::Pin, sync::Arc, time::Duration};
 
@@ -20,13 +21,14 @@ use crate::{
     status::ApiError,
 };
 
-/// Bytes of objects from which on no more are handed over with them: a watcher that does not read holds what was rendered for it.
+/// A batch stops growing at this many object bytes, because a watcher that does not read holds its rendered batch in
+/// memory.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Transactions that are handed over together at most.
+/// Maximum number of transactions in a batch.
 const CHUNK_TRANSACTIONS: usize = 64;
 
-/// Longest time a watch may ask for, as upstream has none: a day.
+/// Maximum timeout that a watch can request. Upstream has no limit.
 const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// A running watch.
@@ -46,18 +48,18 @@ pub struct Feed {
 
 impl std::fmt::Debug for Feed {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Feed").field("scope", &self.selection.scope).field("seen", &self.seen).finish_non_exhaustive()
+        f.debug_struct("WatchStream").field("scope", &self.selection.scope).field("seen", &self.seen).finish_non_exhaustive()
     }
 }
 
-/// Where a watch starts.
+/// The starting point of a watch.
 struct Start {
     after: Revision,
     initial: Option<View>,
     announced: bool,
 }
 
-/// Starts a watch.
+/// Handles a watch request.
 pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let target = &request.target;
     let selection = Selection::of(target.kind, &target.namespace, &request.query)?;
@@ -101,7 +103,7 @@ async fn start(shared: &Arc<ServerState>, query: &Query) -> Result<Start, ApiErr
 
 #[async_trait]
 impl ChangeStream for Feed {
-    /// The next changes, never none; `None` at the end.
+    /// Returns the next non-empty batch of changes, or `None` when the watch has ended.
     async fn next(&mut self) -> Option<Vec<Change>> {
         let changes = self.stored().await?;
         Some(conversion::changes(&self.shared, self.kind, changes).await)
@@ -138,7 +140,7 @@ impl Feed {
         })
     }
 
-    /// The same, as they are stored.
+    /// Like `next`, but without converting the objects.
     async fn stored(&mut self) -> Option<Vec<Change>> {
         if let Some(changes) = self.initial() {
             return Some(changes);
@@ -166,7 +168,7 @@ impl Feed {
         }
     }
 
-    /// A chunk of the state at the start, and the bookmark that ends it.
+    /// Returns the next batch of initial events, followed by the bookmark that ends them.
     fn initial(&mut self) -> Option<Vec<Change>> {
         if self.initial.is_empty() && self.initial_end.is_none() {
             return None;
@@ -186,7 +188,7 @@ impl Feed {
         Some(changes)
     }
 
-    /// What a batch means, and those that wait behind it: who is told of many at once costs a fraction for each.
+    /// Processes a batch together with those queued behind it, because larger batches cost less per event.
     async fn take_waiting(&mut self, first: Result<store::Batch, store::WatchError>) -> Vec<Change> {
         let mut changes = self.take(first).await;
         let mut bytes: usize = changes.iter().map(Change::bytes).sum();
@@ -200,7 +202,7 @@ impl Feed {
         changes
     }
 
-    /// What a batch of the store means to this watcher.
+    /// Converts a store batch to this watcher's changes.
     async fn take(&mut self, batch: Result<store::Batch, store::WatchError>) -> Vec<Change> {
         let events = match batch {
             Ok(events) => events,
@@ -228,7 +230,7 @@ impl Feed {
         vec![Change::Failed(error)]
     }
 
-    /// A bookmark at what this node has, unless an event came first, which is what it gives then.
+    /// Returns a bookmark at the local revision, or the pending events if there are any.
     async fn bookmark(&mut self) -> Option<Vec<Change>> {
         let view = self.shared.storage.read(Freshness::Any).await.ok()?;
         if let Some(batch) = self.watch.as_mut()?.next().now_or_never() {
@@ -253,7 +255,7 @@ impl Feed {
     }
 }
 
-/// What an event means to one who wants only what the selection takes.
+/// Converts a store event to the change that a watcher with this selection sees.
 fn change(selection: &Selection, event: &Event) -> Option<Change> {
     let takes = |record: &Option<Arc<Record>>| record.as_ref().filter(|r| selection.takes(r)).cloned();
     match (takes(&event.old), takes(&event.new)) {
@@ -270,12 +272,12 @@ fn timeout(text: Option<&str>, default_seconds: u64) -> Result<Duration, ApiErro
         return Ok(Duration::from_secs(default_seconds).mul_f64(spread));
     };
     let seconds: u64 = text.parse().map_err(|_| {
-        ApiError::bad_request(format!("timeoutSeconds: invalid value {text:?}: give a whole number of seconds"))
+        ApiError::bad_request(format!("timeoutSeconds: invalid value {text:?}: must be a whole number of seconds"))
     })?;
     Ok(Duration::from_secs(if seconds == 0 { default_seconds } else { seconds }).min(MAX_TIMEOUT))
 }
 
-/// Ticks once a period, at an offset of its own, so that watchers are not all due at once.
+/// Returns an interval with a random offset, so that watchers do not all get bookmarks at once.
 fn bookmarks(period_seconds: u64) -> Interval {
     let period = Duration::from_secs(period_seconds);
     let mut interval =

@@ -1,4 +1,4 @@
-//! An API that a pod answers for.
+//! An aggregated API that is served by a pod.
 
 use serde_json::json;
 
@@ -10,7 +10,7 @@ use crate::{
 
 const SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 
-/// Waits until the condition `Available` says so.
+/// Waits until the `Available` condition has `status`, and returns its message.
 async fn wait(admin: &mut Connection, name: &str, status: &str) -> String {
     loop {
         let one = check(admin, ask(&format!("GET {SERVICES}/{name}")), 200, name).await.json();
@@ -23,7 +23,7 @@ async fn wait(admin: &mut Connection, name: &str, status: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_pod_answers_for_a_group_and_knows_who_asks() {
+async fn proxies_group_to_pod_with_user_identity() {
     let cluster = proxy::cluster().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     let service = |name: &str| {
@@ -48,7 +48,7 @@ async fn a_pod_answers_for_a_group_and_knows_who_asks() {
     let told = check(&mut admin, ask(&format!("GET {path}")).with("x-remote-user", "forged"), 200, "").await.json();
     assert_eq!(told["asked"], format!("GET {path}"));
     assert_eq!(told["headers"]["x-remote-user"], "admin");
-    assert!(told["at"].as_str().unwrap().ends_with(" known"), "it believes this server by its certificate: {told}");
+    assert!(told["at"].as_str().unwrap().ends_with(" known"), "the backend trusts this server's front proxy certificate: {told}");
     assert_eq!(told["headers"]["host"], "tls.default.svc:443");
 
     let mut jane = cluster.connect(&Who::Of(&cluster.authority, "jane"), Protocol::H1).await;

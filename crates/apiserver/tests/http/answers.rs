@@ -1,4 +1,4 @@
-//! What each request is answered with, over both protocols.
+//! The responses to common requests, over both HTTP versions.
 
 use std::io::Read;
 
@@ -12,7 +12,7 @@ use crate::{
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
-/// Discovery as new clients ask for it.
+/// The `Accept` value for aggregated discovery.
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
 fn map(name: &str) -> Value {
@@ -24,7 +24,7 @@ fn post(name: &str) -> Ask {
 }
 
 #[tokio::test]
-async fn each_request_gets_its_answer() {
+async fn returns_expected_response_for_each_request() {
     let cluster = Cluster::new().await;
     for protocol in BOTH {
         let name = format!("a{}", protocol.alpn().len());
@@ -82,7 +82,7 @@ async fn each_request_gets_its_answer() {
 }
 
 #[tokio::test]
-async fn a_body_in_chunks_of_no_stated_length_is_read() {
+async fn reads_chunked_body() {
     let cluster = Cluster::new().await;
     for protocol in BOTH {
         let text = map(&format!("chunked-{}", protocol.alpn().len())).to_string();
@@ -93,7 +93,7 @@ async fn a_body_in_chunks_of_no_stated_length_is_read() {
 }
 
 #[tokio::test]
-async fn a_put_says_what_it_replaces_or_makes_it() {
+async fn put_checks_preconditions_or_creates() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H2).await;
     let at = |what: &str| match what {
@@ -125,7 +125,7 @@ async fn a_put_says_what_it_replaces_or_makes_it() {
 }
 
 #[tokio::test]
-async fn nobody_applies_a_field_that_there_is_not() {
+async fn apply_rejects_unknown_fields() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H2).await;
     let apply = |query: &str, more: &str| {
@@ -146,7 +146,7 @@ async fn nobody_applies_a_field_that_there_is_not() {
 }
 
 #[tokio::test]
-async fn a_question_is_no_table() {
+async fn reviews_are_not_served_as_tables() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     let review = json!({ "spec": { "nonResourceAttributes": { "path": "/", "verb": "get" } } });
@@ -159,7 +159,7 @@ async fn a_question_is_no_table() {
 }
 
 #[tokio::test]
-async fn a_large_answer_is_compressed_for_those_who_take_it() {
+async fn compresses_large_responses() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H2).await;
     let large = json!({ "metadata": { "name": "large" }, "data": { "k": "v".repeat(200 << 10) } });
@@ -184,7 +184,7 @@ async fn a_large_answer_is_compressed_for_those_who_take_it() {
 }
 
 #[tokio::test]
-async fn a_document_known_by_its_etag_is_not_sent_again() {
+async fn matching_etag_returns_not_modified() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     for path in ["/api", "/apis", "/openapi/v2", "/openapi/v3/api/v1"] {
@@ -199,7 +199,7 @@ async fn a_document_known_by_its_etag_is_not_sent_again() {
 }
 
 #[tokio::test]
-async fn an_openapi_document_lives_for_ever_under_its_hash() {
+async fn openapi_document_is_immutable_under_its_hash() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H2).await;
     let index = check(&mut admin, ask("GET /openapi/v3"), 200, "\"paths\"").await.json();
@@ -219,7 +219,7 @@ async fn an_openapi_document_lives_for_ever_under_its_hash() {
 }
 
 #[tokio::test]
-async fn without_a_quorum_only_what_is_here_is_told() {
+async fn serves_only_stale_reads_without_quorum() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     check(&mut admin, post("a"), 201, "").await;
@@ -231,7 +231,7 @@ async fn without_a_quorum_only_what_is_here_is_told() {
     }
     for line in [format!("GET {MAPS}/a?resourceVersion=0"), format!("GET {MAPS}?resourceVersion=0")] {
         let stale = check(&mut admin, ask(&line), 200, "\"k\":\"v\"").await;
-        let warning = "299 - \"this node has heard from no leader for 12 s; the answer may be that old\"";
+        let warning = "299 - \"this node has had no contact with a leader for 12 s; the response may be stale by that much\"";
         assert_eq!(stale.header("warning"), warning, "{line}");
     }
     check(&mut admin, ask("GET /readyz"), 500, "[-]storage failed").await;
@@ -242,13 +242,13 @@ async fn without_a_quorum_only_what_is_here_is_told() {
 }
 
 #[tokio::test]
-async fn oddities_are_met_as_upstream_meets_them() {
+async fn edge_cases_match_upstream() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H2).await;
     let metadata = json!({ "name": "a", "namespace": "chart" });
     let roles = "/apis/rbac.authorization.k8s.io/v1/clusterroles";
     let role = check(&mut admin, ask(&format!("POST {roles}")).json(&json!({ "metadata": metadata })), 201, "").await;
-    assert!(!role.text().contains("chart"), "a namespace says nothing where there is none");
+    assert!(!role.text().contains("chart"), "the namespace of a cluster-scoped object is ignored");
     let classes = "/apis/storage.k8s.io/v1/storageclasses";
     let class = json!({ "metadata": { "name": "a" }, "provisioner": "example.com/a" });
     check(&mut admin, ask(&format!("POST {classes}")).json(&class), 201, "").await;

@@ -1,4 +1,4 @@
-//! What is made of a body: YAML, what is odd about it, and who owns its fields.
+//! Request bodies: YAML, field validation and field ownership.
 
 use serde_json::{Value, json};
 
@@ -11,7 +11,7 @@ const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 
-/// With what YAML has beyond JSON.
+/// Uses YAML features that JSON lacks.
 const DEPLOYMENT: &str = r"
 metadata:
   name: y
@@ -52,7 +52,7 @@ fn warnings(answer: &Answer) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn yaml_is_read_as_kubernetes_reads_it() {
+async fn parses_yaml_like_kubernetes() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     let made = check(&mut admin, yaml(&format!("POST {DEPLOYMENTS}"), DEPLOYMENT), 201, "").await.json();
@@ -75,7 +75,7 @@ async fn yaml_is_read_as_kubernetes_reads_it() {
 }
 
 #[tokio::test]
-async fn complaints_come_in_the_order_of_the_body() {
+async fn reports_field_errors_in_body_order() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H2).await;
     let body = r#"{"metadata":{"name":"a"},"zeta":{"b":1,"b":2},"data":{"k":"v","k":"w"},"alpha":1}"#;
@@ -87,7 +87,7 @@ async fn complaints_come_in_the_order_of_the_body() {
 }
 
 #[tokio::test]
-async fn a_template_that_hides_a_variable_is_told_of_until_it_is_mended() {
+async fn warns_about_shadowed_variable_until_fixed() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     let env = json!([{ "name": "PORT", "value": "80" }, { "name": "PORT", "value": "8080" },
@@ -105,12 +105,12 @@ async fn a_template_that_hides_a_variable_is_told_of_until_it_is_mended() {
             ask(&format!("PATCH {DEPLOYMENTS}/a")).json(&patch).with("content-type", "application/merge-patch+json");
         warnings(&check(&mut admin, asked, 200, "").await).len()
     };
-    assert_eq!(patch(json!({ "metadata": { "labels": { "x": "y" } } })).await, 0, "nothing new about the pods");
+    assert_eq!(patch(json!({ "metadata": { "labels": { "x": "y" } } })).await, 0, "the pod template is unchanged");
     assert_eq!(patch(json!({ "spec": { "replicas": 1 } })).await, 1);
 }
 
 #[tokio::test]
-async fn a_dry_run_tells_of_no_version_that_there_is_not() {
+async fn dry_run_reports_no_new_resource_version() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     let version = |answer: Answer| answer.json()["metadata"]["resourceVersion"].clone();
@@ -127,9 +127,9 @@ async fn a_dry_run_tells_of_no_version_that_there_is_not() {
     assert_eq!(version(check(&mut admin, applied, 200, "\"k\":\"w\"").await), made);
 }
 
-/// The three requests that `kubectl apply --server-side` makes of an object that it made by itself before.
+/// The three requests with which `kubectl apply --server-side` takes over an object created by client-side apply.
 #[tokio::test]
-async fn ownership_moves_from_the_client_to_the_server() {
+async fn migrates_ownership_to_server_side_apply() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     let map =
@@ -160,7 +160,7 @@ async fn ownership_moves_from_the_client_to_the_server() {
 }
 
 #[tokio::test]
-async fn a_patch_is_told_what_is_odd_about_it() {
+async fn patch_reports_field_errors() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     check(&mut admin, ask(&format!("POST {MAPS}")).json(&json!({ "metadata": { "name": "a" } })), 201, "").await;

@@ -1,4 +1,4 @@
-//! One server on a loopback port, with the certificates it and its clients need. Main type: [`Cluster`].
+//! A test server on a loopback port, with certificates for it and its clients.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -17,7 +17,7 @@ use crate::{
     wire::{Connection, Protocol, Tls, ask},
 };
 
-/// Signs certificates.
+/// A test CA.
 pub(crate) struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: Certificate,
@@ -33,14 +33,14 @@ impl Authority {
         Self { issuer: Issuer::new(params, key), certificate }
     }
 
-    /// Those who believe whom it names.
+    /// Returns a root store that trusts this CA.
     pub(crate) fn roots(&self) -> Arc<RootCertStore> {
         let mut roots = RootCertStore::empty();
         roots.add(self.certificate.der().clone()).unwrap();
         Arc::new(roots)
     }
 
-    /// Its certificate, in PEM.
+    /// Returns the CA certificate in PEM.
     pub(crate) fn pem(&self) -> String {
         self.certificate.pem()
     }
@@ -56,7 +56,7 @@ impl Authority {
         (params.signed_by(&key, &self.issuer).unwrap(), key)
     }
 
-    /// What a server of this authority is given.
+    /// Returns the secrets for a server that uses this CA.
     pub(crate) fn secrets(&self, revoked: Revoked) -> Secrets {
         let (serving, key) = self.leaf("kube-apiserver", "");
         let (front, front_key) = self.leaf("front-proxy-client", "");
@@ -79,13 +79,13 @@ impl Authority {
     }
 }
 
-/// Who a client says it is.
+/// A client's identity.
 pub(crate) enum Who<'a> {
     /// A member of `system:masters`.
     Admin,
-    /// Nobody.
+    /// No credentials.
     Anonymous,
-    /// A user with a certificate of this authority.
+    /// A user with a certificate from this CA.
     Of(&'a Authority, &'a str),
 }
 
@@ -100,12 +100,12 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// One with the settings of a cluster.
+    /// Starts a server with the default configuration.
     pub(crate) async fn new() -> Self {
         Self::with(|_| {}).await
     }
 
-    /// One with other settings, ready to answer.
+    /// Starts a server with a modified configuration and waits until it is ready.
     pub(crate) async fn with(change: impl FnOnce(&mut Config)) -> Self {
         let authority = Authority::new();
         let secrets = authority.secrets(Revoked::default());
@@ -128,23 +128,23 @@ impl Cluster {
         cluster
     }
 
-    /// A connection of the administrator.
+    /// Connects as the administrator.
     pub(crate) async fn admin(&self, protocol: Protocol) -> Connection {
         self.connect(&Who::Admin, protocol).await
     }
 
-    /// A connection.
+    /// Connects with the given identity.
     pub(crate) async fn connect(&self, who: &Who<'_>, protocol: Protocol) -> Connection {
         Connection::new(self.tls(who, protocol).await, protocol).await
     }
 
-    /// A TLS stream, on which nothing has been said yet.
+    /// Opens a TLS stream without sending a request.
     pub(crate) async fn tls(&self, who: &Who<'_>, protocol: Protocol) -> Tls<tokio::net::TcpStream> {
         let tcp = tokio::net::TcpStream::connect(self.address).await.unwrap();
         self.over(tcp, who, protocol).await
     }
 
-    /// TLS over any stream to the server.
+    /// Runs the TLS handshake over an existing stream.
     pub(crate) async fn over<S: apiserver::http::listener::Stream>(
         &self,
         stream: S,

@@ -1,4 +1,4 @@
-//! Custom kinds whose definitions change while there are objects of them.
+//! Custom resources whose CRD changes while objects exist.
 
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ use crate::{
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 
-/// Has `notes.example.com` served with these versions. The controller that accepts names does not run here.
+/// Creates and establishes `notes.example.com` with these versions. The naming controller does not run here.
 pub(crate) async fn define(admin: &mut Connection, versions: Value) {
     let names = json!({ "kind": "Note", "listKind": "NoteList", "plural": "notes", "singular": "note" });
     let spec = json!({ "group": "example.com", "scope": "Cluster", "names": names, "versions": versions });
@@ -26,7 +26,7 @@ async fn redefine(admin: &mut Connection, versions: Value) {
     check(admin, patch.with("content-type", "application/merge-patch+json"), 200, "notes").await;
 }
 
-/// A version whose objects have these fields.
+/// Returns a CRD version with these properties.
 pub(crate) fn version(name: &str, stored: bool, properties: Value) -> Value {
     let schema = json!({ "openAPIV3Schema": { "type": "object", "properties": properties } });
     json!({ "name": name, "served": true, "storage": stored, "schema": schema })
@@ -41,7 +41,7 @@ fn note(name: &str, version: &str, fields: &Value) -> Value {
 }
 
 #[tokio::test]
-async fn what_is_stored_is_read_as_its_definition_has_it_now() {
+async fn stored_objects_are_read_with_current_schema() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     let text = json!({ "type": "string" });
@@ -58,7 +58,7 @@ async fn what_is_stored_is_read_as_its_definition_has_it_now() {
 }
 
 #[tokio::test]
-async fn a_version_has_the_fields_of_its_own_schema() {
+async fn each_version_uses_its_own_schema() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     let text = json!({ "type": "string" });

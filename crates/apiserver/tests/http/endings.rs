@@ -1,4 +1,4 @@
-//! Streams handed over, and how a server ends.
+//! Handed-over streams and graceful shutdown.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use crate::{
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
-/// Far more than any of these tests take.
+/// Much longer than any of these tests takes.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 #[tokio::test]
-async fn a_stream_handed_over_is_served_like_a_connection() {
+async fn serves_handed_over_stream() {
     let cluster = Cluster::new().await;
     for protocol in BOTH {
         let (near, far) = tokio::io::duplex(16 << 10);
@@ -31,12 +31,12 @@ async fn a_stream_handed_over_is_served_like_a_connection() {
         check(&mut jane, ask("GET /version"), 200, "major").await;
         check(&mut jane, ask("GET /api/v1/secrets"), 403, "jane").await;
         drop(jane);
-        tokio::time::timeout(PATIENCE, serving).await.expect("it ends with its client").unwrap();
+        tokio::time::timeout(PATIENCE, serving).await.expect("serving ends when the client disconnects").unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_stopping_server_finishes_what_it_began() {
+async fn shutdown_finishes_in_flight_requests() {
     for protocol in BOTH {
         let cluster = Cluster::new().await;
         let (mut writer, mut watcher) = (cluster.admin(protocol).await, cluster.admin(protocol).await);
@@ -49,15 +49,15 @@ async fn a_stopping_server_finishes_what_it_began() {
         while tokio::net::TcpStream::connect(cluster.address).await.is_ok() {
             tokio::task::yield_now().await;
         }
-        assert!(!cluster.running.is_finished(), "a write is under way");
+        assert!(!cluster.running.is_finished(), "a write is in flight");
         cluster.storage.gate.open.notify_one();
         assert_eq!(write.await.unwrap().code, 201);
-        tokio::time::timeout(PATIENCE, cluster.running).await.expect("nothing holds it up").unwrap();
+        tokio::time::timeout(PATIENCE, cluster.running).await.expect("the server stops").unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_stopping_server_answers_who_was_accepted_and_tells_that_it_is_the_last_time() {
+async fn shutdown_serves_accepted_client_with_connection_close() {
     for protocol in BOTH {
         let cluster = Cluster::new().await;
         let (silent, mut kept) = (cluster.tls(&Who::Admin, protocol).await, cluster.admin(Protocol::H1).await);
@@ -66,12 +66,12 @@ async fn a_stopping_server_answers_who_was_accepted_and_tells_that_it_is_the_las
         let last = kept.send(ask("GET /version")).await;
         assert_eq!((last.code, last.header("connection")), (200, "close"));
         check(&mut Connection::new(silent, protocol).await, ask("GET /version"), 200, "major").await;
-        tokio::time::timeout(PATIENCE, cluster.running).await.expect("nothing holds it up").unwrap();
+        tokio::time::timeout(PATIENCE, cluster.running).await.expect("the server stops").unwrap();
     }
 }
 
 #[tokio::test]
-async fn what_lasts_ends_with_the_certificate_that_it_came_with() {
+async fn revoking_certificate_ends_its_watches() {
     for protocol in BOTH {
         let cluster = Cluster::new().await;
         let mut lost = cluster.admin(protocol).await;
@@ -79,7 +79,7 @@ async fn what_lasts_ends_with_the_certificate_that_it_came_with() {
         let serve = |revoked| cluster.server.set_serving(&cluster.authority.secrets(revoked)).unwrap();
         serve(Revoked { users: [("somebody".into(), i64::MAX)].into(), ..Revoked::default() });
         check(&mut lost, ask(&format!("POST {MAPS}")).json(&json!({ "metadata": { "name": "a" } })), 201, "").await;
-        assert_eq!(lines.event().await, Some(("ADDED".to_owned(), "a".to_owned())), "another's means nothing to it");
+        assert_eq!(lines.event().await, Some(("ADDED".to_owned(), "a".to_owned())), "revoking another certificate has no effect");
         serve(Revoked { users: [("admin".into(), i64::MAX)].into(), ..Revoked::default() });
         assert_eq!(tokio::time::timeout(PATIENCE, lines.next()).await.expect("the watch ends"), None);
         check(&mut lost, ask(&format!("GET {MAPS}")), 401, "Unauthorized").await;
@@ -87,13 +87,13 @@ async fn what_lasts_ends_with_the_certificate_that_it_came_with() {
 }
 
 #[tokio::test]
-async fn a_stopping_server_waits_no_longer_than_its_grace() {
+async fn shutdown_waits_at_most_drain_timeout() {
     let cluster = Cluster::with(|config| config.drain_timeout_seconds = 1).await;
     let mut writer = cluster.admin(Protocol::H2).await;
     let map = json!({ "metadata": { "name": WAITS } });
     let write = tokio::spawn(async move { writer.begin(ask(&format!("POST {MAPS}")).json(&map)).await });
     cluster.storage.gate.reached.notified().await;
     cluster.stop.cancel();
-    tokio::time::timeout(PATIENCE, cluster.running).await.expect("the grace is over").unwrap();
+    tokio::time::timeout(PATIENCE, cluster.running).await.expect("the drain timeout expires").unwrap();
     write.abort();
 }

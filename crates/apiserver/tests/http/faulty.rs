@@ -1,4 +1,4 @@
-//! A store in memory that misbehaves on request: the name of the object written says how. Main type: [`Faulty`].
+//! An in-memory store with injected faults. The name of the written object selects the fault.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,22 +12,22 @@ use tokio::sync::Notify;
 /// Writing an object of this name panics.
 pub(crate) const PANICS: &str = "panics";
 
-/// Writing an object of this name never ends.
+/// Writing an object of this name never completes.
 pub(crate) const HANGS: &str = "hangs";
 
 /// Writing an object of this name waits for [`Gate::open`].
 pub(crate) const WAITS: &str = "waits";
 
-/// Holds up one write.
+/// Blocks one write.
 #[derive(Debug, Default)]
 pub(crate) struct Gate {
-    /// The write has come.
+    /// Notified when the write arrives.
     pub(crate) reached: Notify,
-    /// It may go on.
+    /// Notify this to let the write continue.
     pub(crate) open: Notify,
 }
 
-/// Memory with faults.
+/// An in-memory store with faults.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Faulty {
     pub(crate) memory: MemoryStorage,
@@ -45,7 +45,7 @@ impl Storage for Faulty {
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Outcome, WriteError>> {
         match written(&command) {
-            PANICS => panic!("the store was told to panic"),
+            PANICS => panic!("injected store panic"),
             HANGS => pending().boxed(),
             WAITS => async move {
                 self.gate.reached.notify_one();
@@ -66,7 +66,7 @@ impl Storage for Faulty {
     }
 }
 
-/// Name of the first object written; empty if none is.
+/// Returns the name of the first object written, or an empty string.
 fn written(command: &Command) -> &str {
     let mut keys = command.ops.iter().filter_map(|op| match op {
         Op::Put { key, .. } => Some(apiserver::object::name_of(key)),

@@ -1,4 +1,4 @@
-//! Who a client is taken for.
+//! Authentication.
 
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -15,7 +15,7 @@ fn name(answer: &Answer) -> String {
 }
 
 #[tokio::test]
-async fn a_certificate_names_the_user() {
+async fn certificate_identifies_user() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H2).await;
     assert_eq!(name(&check(&mut admin, ask(REVIEW).json(&json!({})), 201, "system:masters").await), "admin");
@@ -30,7 +30,7 @@ async fn a_certificate_names_the_user() {
 }
 
 #[tokio::test]
-async fn a_certificate_of_another_authority_is_refused() {
+async fn rejects_certificate_from_other_ca() {
     let cluster = Cluster::new().await;
     let stranger = Authority::new();
     let mut stream = cluster.tls(&Who::Of(&stranger, "admin"), Protocol::H1).await;
@@ -40,7 +40,7 @@ async fn a_certificate_of_another_authority_is_refused() {
 }
 
 #[tokio::test]
-async fn a_stranger_sees_little() {
+async fn anonymous_user_has_minimal_access() {
     let cluster = Cluster::new().await;
     let mut anonymous = cluster.connect(&Who::Anonymous, Protocol::H1).await;
     let forbidden = r#"User \"system:anonymous\" cannot get path \"/metrics\""#;
@@ -59,7 +59,7 @@ async fn a_stranger_sees_little() {
 }
 
 #[tokio::test]
-async fn a_token_names_its_service_account_while_that_exists() {
+async fn token_is_valid_while_service_account_exists() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H2).await;
     let accounts = "/api/v1/namespaces/default/serviceaccounts";

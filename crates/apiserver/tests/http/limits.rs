@@ -1,4 +1,4 @@
-//! What the server does not put up with.
+//! Size, concurrency and time limits.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::{
     wire::{Ask, BOTH, Connection, Protocol, ask, check},
 };
 
-/// Far more than any of these tests take.
+/// Much longer than any of these tests takes.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -27,7 +27,7 @@ fn post(name: &str) -> Ask {
 }
 
 #[tokio::test]
-async fn a_body_past_three_mebibytes_is_refused() {
+async fn rejects_body_over_three_mebibytes() {
     let cluster = Cluster::new().await;
     let chunks = stream::repeat(Bytes::from(vec![b' '; 64 << 10]));
     let endless = ask(&format!("POST {MAPS}")).with("content-type", "application/json").chunks(chunks);
@@ -42,7 +42,7 @@ async fn a_body_past_three_mebibytes_is_refused() {
     }));
     let longer = ask(&format!("POST {MAPS}")).with("content-type", "application/json").chunks(chunks);
     check(&mut admin, longer, 413, "").await;
-    assert!(tokio::time::timeout(PATIENCE, all).await.unwrap().is_ok(), "the rest is taken in, not reset");
+    assert!(tokio::time::timeout(PATIENCE, all).await.unwrap().is_ok(), "the rest of the body is discarded without a reset");
 
     let mut stream = cluster.tls(&Who::Admin, Protocol::H1).await;
     let head = format!("POST {MAPS} HTTP/1.1\r\nhost: localhost\r\ncontent-length: 3145729\r\n\r\n");
@@ -56,7 +56,7 @@ async fn first_line(stream: &mut (impl tokio::io::AsyncRead + Unpin)) -> String 
     String::from_utf8_lossy(&answer[..read]).into_owned()
 }
 
-/// A user who may make ConfigMaps, and a second connection of his.
+/// Creates a user who may write ConfigMaps, and returns two connections for that user.
 async fn writer(cluster: &Cluster, admin: &mut Connection, name: &str) -> (Connection, Connection) {
     let group = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
     let binding = json!({
@@ -69,7 +69,7 @@ async fn writer(cluster: &Cluster, admin: &mut Connection, name: &str) -> (Conne
 }
 
 #[tokio::test]
-async fn one_write_more_than_there_are_places_for_is_put_off_but_an_administrators() {
+async fn throttles_excess_writes_except_for_administrators() {
     let cluster = Cluster::with(|config| {
         config.max_writes_in_flight = 1;
         config.request_timeout_seconds = 1;
@@ -95,7 +95,7 @@ async fn one_write_more_than_there_are_places_for_is_put_off_but_an_administrato
 }
 
 #[tokio::test]
-async fn a_request_that_takes_too_long_is_given_up() {
+async fn slow_request_times_out() {
     let cluster = Cluster::with(|config| {
         config.request_timeout_seconds = 1;
         config.body_timeout_seconds = 1;
@@ -108,7 +108,7 @@ async fn a_request_that_takes_too_long_is_given_up() {
 }
 
 #[tokio::test]
-async fn a_panic_is_one_failed_request() {
+async fn panic_fails_only_one_request() {
     let cluster = Cluster::new().await;
     for protocol in BOTH {
         let mut admin = cluster.admin(protocol).await;
@@ -119,7 +119,7 @@ async fn a_panic_is_one_failed_request() {
 }
 
 #[tokio::test]
-async fn a_client_that_dawdles_is_sent_away() {
+async fn disconnects_slow_client() {
     let cluster = Cluster::with(|config| config.header_timeout_seconds = 1).await;
     let rows: [(Protocol, &[u8]); 5] = [
         (Protocol::H1, b""),
@@ -139,5 +139,5 @@ async fn a_client_that_dawdles_is_sent_away() {
     let mut tcp = tokio::net::TcpStream::connect(cluster.address).await.unwrap();
     tcp.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
     let mut answer = Vec::new();
-    _ = tokio::time::timeout(PATIENCE, tcp.read_to_end(&mut answer)).await.expect("no TLS, no connection");
+    _ = tokio::time::timeout(PATIENCE, tcp.read_to_end(&mut answer)).await.expect("the connection closes without a TLS handshake");
 }

@@ -1,6 +1,6 @@
-//! The server as clients meet it: real TLS on a real socket, HTTP/1.1 and HTTP/2, over a store in memory.
+//! Tests the server over real TLS sockets, with HTTP/1.1 and HTTP/2 and an in-memory store.
 
-#![allow(clippy::unwrap_used, reason = "a test's helpers may fail loudly")]
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod aggregation;
 mod answers;

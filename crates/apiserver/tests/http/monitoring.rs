@@ -71,7 +71,7 @@ async fn tenant(cluster: &Cluster, name: &str) -> (Value, Connection) {
 }
 
 #[tokio::test]
-async fn a_role_binding_gives_access_only_since_the_namespace_was_created() {
+async fn role_binding_grants_access_only_since_namespace_creation() {
     let (cluster, node) = (Cluster::new().await, Arc::new(FakeNode::default()));
     cluster.server.recall(node.clone());
     let (namespace, mut user) = tenant(&cluster, "a").await;
@@ -115,7 +115,7 @@ async fn a_role_binding_gives_access_only_since_the_namespace_was_created() {
 }
 
 #[tokio::test]
-async fn a_prometheus_rule_is_confined_unless_its_namespace_is_labeled() {
+async fn prometheus_rule_is_confined_unless_namespace_is_labeled() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H2).await;
     let ((_, mut a), (_, mut b)) = (tenant(&cluster, "a").await, tenant(&cluster, "b").await);
@@ -196,7 +196,7 @@ async fn samples_are_merged_across_hours_and_charged_to_the_query() {
 }
 
 #[tokio::test]
-async fn a_stream_ends_when_its_namespace_is_deleted() {
+async fn stream_ends_when_namespace_is_deleted() {
     let cluster = Cluster::new().await;
     cluster.server.recall(Arc::new(FakeNode::default()));
     let (_, mut user) = tenant(&cluster, "a").await;

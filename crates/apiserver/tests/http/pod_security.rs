@@ -1,4 +1,4 @@
-//! Namespaces that say what pods may be, as their users meet them.
+//! Pod security admission as seen by clients.
 
 use serde_json::{Value, json};
 
@@ -18,7 +18,7 @@ fn deployment(name: &str) -> Value {
     json!({ "metadata": { "name": name }, "spec": { "selector": { "matchLabels": { "a": "b" } }, "template": template } })
 }
 
-/// A namespace with these labels, and the account that its controller would make.
+/// Creates a namespace with these labels, and the default ServiceAccount that its controller would create.
 async fn namespace(admin: &mut Connection, name: &str, labels: Value) {
     let object = json!({ "metadata": { "name": name, "labels": labels } });
     check(admin, ask("POST /api/v1/namespaces").json(&object), 201, "").await;
@@ -38,7 +38,7 @@ async fn label(admin: &mut Connection, name: &str, level: &str, code: u16, expec
 }
 
 #[tokio::test]
-async fn a_namespace_refuses_pods_and_warns_of_workloads() {
+async fn rejects_pods_and_warns_about_workloads() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H2).await;
     namespace(&mut admin, "strict", json!({ LEVEL: "baseline" })).await;
@@ -69,7 +69,7 @@ async fn a_namespace_refuses_pods_and_warns_of_workloads() {
 }
 
 #[tokio::test]
-async fn the_clusters_default_holds_where_labels_say_nothing() {
+async fn cluster_default_applies_to_unlabeled_namespaces() {
     let set = json!({ "defaults": { "enforce": "baseline" }, "exemptions": { "namespaces": ["free"] } });
     let cluster = Cluster::with(|config| config.pod_security = serde_json::from_value(set).unwrap()).await;
     let mut admin = cluster.admin(Protocol::H2).await;

@@ -1,4 +1,4 @@
-//! Admission policies, from the objects that make them to what they do to others.
+//! Admission policies, from their configuration to their effect on requests.
 
 use serde_json::{Value, json};
 
@@ -18,7 +18,7 @@ async fn make(admin: &mut Connection, plural: &str, name: &str, spec: Value) {
     check(admin, ask(&format!("POST {GROUP}/{plural}")).json(&object), 201, name).await;
 }
 
-/// Every new or changed ConfigMap.
+/// Matches creates and updates of ConfigMaps.
 fn maps() -> Value {
     json!({ "resourceRules": [{ "apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE", "UPDATE"], "resources": ["configmaps"] }] })
 }
@@ -28,7 +28,7 @@ fn map(name: &str, data: &Value) -> Value {
 }
 
 #[tokio::test]
-async fn a_policy_refuses_what_its_parameters_do_not_allow() {
+async fn policy_denies_according_to_parameters() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     let limit = map("limit", &json!({ "most": "1" }));
@@ -63,7 +63,7 @@ async fn a_policy_refuses_what_its_parameters_do_not_allow() {
 }
 
 #[tokio::test]
-async fn a_policy_changes_objects_before_others_judge_them() {
+async fn mutating_policy_runs_before_validation() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     let apply = r#"Object{metadata: Object.metadata{labels: {"team": object.metadata.name}}}"#;
@@ -88,7 +88,7 @@ async fn a_policy_changes_objects_before_others_judge_them() {
 }
 
 #[tokio::test]
-async fn a_policy_for_one_version_judges_all_and_asks_what_the_user_may() {
+async fn policy_matches_equivalent_versions_and_uses_authorizer() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     let resources = json!({ "resourceRules": [{ "apiGroups": ["autoscaling"], "apiVersions": ["v2"], "operations": ["CREATE"], "resources": ["horizontalpodautoscalers"] }] });
@@ -116,7 +116,7 @@ async fn a_policy_for_one_version_judges_all_and_asks_what_the_user_may() {
 }
 
 #[tokio::test]
-async fn a_policy_has_a_say_in_who_is_connected_to_a_pod_and_in_evictions() {
+async fn policy_applies_to_connect_and_eviction() {
     let cluster = proxy::cluster().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     let rule = |operation: &str, part: &str| json!({ "apiGroups": [""], "apiVersions": ["v1"], "operations": [operation], "resources": [part] });
@@ -136,7 +136,7 @@ async fn a_policy_has_a_say_in_who_is_connected_to_a_pod_and_in_evictions() {
 }
 
 #[tokio::test]
-async fn a_failed_variable_denies_only_requests_that_read_it() {
+async fn failed_variable_denies_only_requests_that_read_it() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     let huge = format!("['x']{}", ".map(a, a+a+a+a+a+a+a+a+a+a)".repeat(12));

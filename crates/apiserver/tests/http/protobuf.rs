@@ -1,4 +1,4 @@
-//! Answers in protobuf, as client-go asks for them: each says what the answer in JSON says.
+//! Protobuf responses, as requested by client-go. Each must match the JSON response.
 
 use api::protobuf::{self, MEDIA};
 use serde_json::{Value, json};
@@ -14,10 +14,10 @@ mod read;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
-/// What client-go says it reads.
+/// The `Accept` header of client-go.
 const ACCEPT: &str = "application/vnd.kubernetes.protobuf,application/json";
 
-/// What client-go's metadata client says it reads.
+/// The `Accept` header of client-go's metadata client.
 const METADATA: &str =
     "application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
 
@@ -33,7 +33,7 @@ async fn told(connection: &mut Connection, ask: Ask, code: u16) -> Value {
     let answer = check(connection, ask, code, "").await;
     assert_eq!(answer.header("content-type"), MEDIA, "{}", answer.text());
     let (api_version, kind, message) = opened(&answer.body);
-    // The oldest document says no version, in JSON neither.
+    // The legacy discovery document has no `apiVersion`, in JSON either.
     object(if api_version.is_empty() { "v1" } else { &api_version }, &kind, message)
 }
 
@@ -42,7 +42,7 @@ async fn json(connection: &mut Connection, line: &str) -> Answer {
 }
 
 #[tokio::test]
-async fn every_verb_answers_in_protobuf() {
+async fn every_verb_responds_in_protobuf() {
     let cluster = Cluster::new().await;
     for protocol in BOTH {
         let mut admin = cluster.admin(protocol).await;
@@ -81,7 +81,7 @@ async fn every_verb_answers_in_protobuf() {
 }
 
 #[tokio::test]
-async fn each_kind_of_answer_has_its_type() {
+async fn each_response_has_its_own_type() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H2).await;
     let dry = "/api/v1/namespaces/default/serviceaccounts/a/token?dryRun=All";
@@ -154,7 +154,7 @@ async fn each_kind_of_answer_has_its_type() {
 }
 
 #[tokio::test]
-async fn a_list_is_joined_of_its_items() {
+async fn list_contains_its_items() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H2).await;
     for (number, size) in [(1, 1), (2, 200 << 10), (3, 1), (4, 200 << 10), (5, 1)] {
@@ -184,7 +184,7 @@ async fn a_list_is_joined_of_its_items() {
 }
 
 #[tokio::test]
-async fn every_event_of_a_watch_is_a_frame() {
+async fn each_watch_event_is_a_frame() {
     let cluster = Cluster::new().await;
     for protocol in BOTH {
         let mut admin = cluster.admin(Protocol::H2).await;
@@ -211,7 +211,7 @@ async fn every_event_of_a_watch_is_a_frame() {
 }
 
 #[tokio::test]
-async fn bookmarks_and_errors_are_frames_too() {
+async fn bookmarks_and_errors_are_frames() {
     let cluster = Cluster::new().await;
     let mut watcher = cluster.admin(Protocol::H2).await;
     let parameters =
@@ -227,7 +227,7 @@ async fn bookmarks_and_errors_are_frames_too() {
     assert!(last["metadata"]["resourceVersion"].is_string());
     check(&mut watcher, ask(&format!("POST {MAPS}")).json(&map("seen")), 201, "").await;
     let mut frames = Frames::open(&mut watcher, "resourceVersion=1", ACCEPT).await;
-    assert_eq!(frames.event().await.0, "ADDED", "the window reaches back to the start");
+    assert_eq!(frames.event().await.0, "ADDED", "the history covers the start revision");
     cluster.storage.memory.disconnect_all();
     let last = loop {
         let (kind, object) = frames.event().await;

@@ -1,4 +1,4 @@
-//! Requests that pods answer: through the server, to whoever answers at a pod's port.
+//! Requests that are proxied to a pod's port.
 
 use std::{convert::Infallible, sync::Arc};
 
@@ -23,7 +23,7 @@ use crate::{
 
 const NAMESPACE: &str = "/api/v1/namespaces/default";
 
-/// Nodes with one pod each, that tells what it was asked, and whether by somebody whom it knows.
+/// Fake nodes whose pods echo each request and report whether the client had a trusted certificate.
 struct Pods(Arc<RootCertStore>);
 
 #[async_trait]
@@ -63,7 +63,7 @@ impl Kubelets for Pods {
     }
 }
 
-/// TLS with a certificate that nobody knows.
+/// Returns a TLS acceptor with a self-signed certificate.
 fn self_signed(clients: Arc<RootCertStore>) -> TlsAcceptor {
     let key = KeyPair::generate().unwrap();
     let certificate = CertificateParams::new(vec!["pod".to_owned()]).unwrap().self_signed(&key).unwrap();
@@ -76,7 +76,7 @@ fn self_signed(clients: Arc<RootCertStore>) -> TlsAcceptor {
     TlsAcceptor::from(Arc::new(config))
 }
 
-/// Tells what it was asked; does as its path says.
+/// Echoes the request, or behaves as its path specifies.
 async fn pod(at: String, mut request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
     let mut response = Response::new(Full::default());
     let headers = response.headers_mut();
@@ -120,7 +120,7 @@ async fn pod(at: String, mut request: Request<Incoming>) -> Result<Response<Full
     Ok(response)
 }
 
-/// A server with a pod `p`, a Service `s` of it, and one of its port with TLS, `tls`.
+/// Starts a server with a pod `p`, a Service `s` for it, and a Service `tls` for its TLS port.
 pub(crate) async fn cluster() -> Cluster {
     let cluster = Cluster::new().await;
     cluster.server.reach(Arc::new(Pods(cluster.authority.roots())));
@@ -156,7 +156,7 @@ pub(crate) async fn cluster() -> Cluster {
 }
 
 #[tokio::test]
-async fn a_pod_is_asked_what_the_client_asked() {
+async fn forwards_request_to_pod() {
     let cluster = cluster().await;
     for protocol in BOTH {
         let mut admin = cluster.admin(protocol).await;
@@ -191,7 +191,7 @@ async fn a_pod_is_asked_what_the_client_asked() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_asked_says_why() {
+async fn reports_why_backend_is_unreachable() {
     let cluster = cluster().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     for (path, code, why) in [
@@ -212,7 +212,7 @@ async fn what_cannot_be_asked_says_why() {
 }
 
 #[tokio::test]
-async fn an_upgraded_connection_is_joined_to_the_pods() {
+async fn joins_upgraded_connection_to_pod() {
     let cluster = cluster().await;
     let mut tls = cluster.tls(&Who::Admin, Protocol::H1).await;
     let asked = format!(

@@ -1,5 +1,7 @@
-//! A list and the watch that goes on from it show at every revision what a list shows at that revision: what every informer relies on.
-//! Spec: <https://kubernetes.io/docs/reference/using-api/api-concepts/#efficient-detection-of-changes>.
+//! At every revision, a list plus the watch that continues from it must equal a fresh list. Every informer relies on
+//! this.
+//!
+//! See <https://kubernetes.io/docs/reference/using-api/api-concepts/#efficient-detection-of-changes>.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +13,15 @@ use store::{Record, Revision};
 
 use crate::cluster::Cluster;
 
-/// Writes made.
 const WRITES: u64 = 150;
 
-/// Every so many writes, a watch starts from there.
+/// A watch starts after every this many writes.
 const WATCH_EVERY: usize = 25;
 
-/// What a client knows: names, and the revision of each object.
+/// A client's view: the revision of each object by name.
 type State = BTreeMap<String, Revision>;
 
-/// What clients select: objects come and go in it also by their labels.
+/// The label selector. Objects also enter and leave the selection when their labels change.
 const SELECTED: (&str, &str) = ("labelSelector", "x=1");
 
 fn named(record: &Record) -> String {
@@ -32,12 +33,12 @@ async fn list(client: &Client) -> (Revision, State) {
     (items.revision, items.records.iter().map(|record| (named(record), record.modified)).collect())
 }
 
-/// Creates, changes, relabels or deletes one of a few objects; some writes are refused, some change nothing.
+/// Creates, updates, relabels or deletes one of a few objects. Some writes fail and some are no-ops.
 async fn write(client: &Client, draw: u64) {
     let (name, label, content) = (format!("m{}", draw % 5), ((draw >> 8) % 2).to_string(), (draw >> 16) % 3);
     let object =
         json!({ "metadata": { "name": name, "labels": { "x": label } }, "data": { "k": content.to_string() } });
-    // Refusals are part of it: an object is there already, or not yet.
+    // Failures are expected, because the object may or may not exist.
     let _refused = match (draw >> 24) % 4 {
         0 => client.create(&CONFIG_MAP, "default", &object).await.is_err(),
         1 => client.delete(&CONFIG_MAP, "default", &name, &Value::Null).await.is_err(),
@@ -45,14 +46,14 @@ async fn write(client: &Client, draw: u64) {
     };
 }
 
-/// Follows from one list, and compares with each later one.
+/// Watches from the first list and compares the result with each later list.
 async fn replay(client: &Client, lists: &[(Revision, State)]) {
     let (from, mut state) = lists[0].clone();
     let since = from.0.to_string();
     let mut feed = client.watch(&CONFIG_MAP, "default", &[SELECTED, ("resourceVersion", &since)]).await.unwrap();
     let mut later = lists.iter().peekable();
     loop {
-        let changes = feed.next().await.expect("the watch goes on");
+        let changes = feed.next().await.expect("the watch stays open");
         for change in changes {
             let at = match &change {
                 Change::Added(record) | Change::Modified(record) => record.modified,
@@ -71,7 +72,7 @@ async fn replay(client: &Client, lists: &[(Revision, State)]) {
                 Change::Bookmark { .. } | Change::Failed(_) => {}
             }
         }
-        // The last write is selected: its change comes, and leaves the last list only.
+        // The last write matches the selector, so its event arrives and only the last list remains.
         if later.len() == 1 {
             assert_eq!(lists.last().map(|(_, last)| last), Some(&state), "from {from:?}, at the end");
             return;
@@ -80,7 +81,7 @@ async fn replay(client: &Client, lists: &[(Revision, State)]) {
 }
 
 #[tokio::test]
-async fn a_list_and_its_watch_show_the_state_of_every_revision() {
+async fn list_and_watch_reproduce_every_revision() {
     let cluster = Cluster::new().await;
     let client = cluster.server.client().of(User::new("admin", &["system:masters"]), "test");
     let mut lists = vec![list(&client).await];
@@ -94,7 +95,7 @@ async fn a_list_and_its_watch_show_the_state_of_every_revision() {
     let last = json!({ "metadata": { "name": "last", "labels": { "x": "1" } } });
     client.create(&CONFIG_MAP, "default", &last).await.unwrap();
     lists.push(list(&client).await);
-    assert!(lists.iter().any(|(_, state)| state.len() > 2), "the writes do something");
+    assert!(lists.iter().any(|(_, state)| state.len() > 2), "the writes create objects");
     for start in (0..lists.len()).step_by(WATCH_EVERY) {
         replay(&client, &lists[start..]).await;
     }

@@ -1,4 +1,4 @@
-//! What a right lets one do, and what it does not.
+//! Authorization.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ use crate::{
     wire::{Ask, BOTH, Connection, Protocol, ask, check},
 };
 
-/// Far more than any of these tests take.
+/// Much longer than any of these tests takes.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 const CORE: &str = "/api/v1/namespaces/default";
 
-/// Lets a user do this in the whole cluster.
+/// Grants a user these rules cluster-wide.
 pub(crate) async fn grant(admin: &mut Connection, user: &str, rules: Value) {
     let roles = "/apis/rbac.authorization.k8s.io/v1";
     let role = json!({ "metadata": { "name": user }, "rules": rules });
@@ -43,7 +43,7 @@ fn apply(name: &str) -> Ask {
 }
 
 #[tokio::test]
-async fn a_right_to_read_or_change_is_none_to_create() {
+async fn read_or_update_permission_does_not_allow_create() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H2).await;
     let mut only_mine = rule(&["list", "delete", "deletecollection", "create"], "secrets");
@@ -76,14 +76,14 @@ async fn a_right_to_read_or_change_is_none_to_create() {
 }
 
 #[tokio::test]
-async fn who_acts_as_another_says_as_whom_and_may() {
+async fn impersonation_requires_user_and_permission() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H2).await;
     let review = || ask("POST /apis/authentication.k8s.io/v1/selfsubjectreviews").json(&json!({}));
     check(&mut admin, review().with("impersonate-group", "g"), 400, "without impersonating a user name").await;
     let mut broken = cluster.connect(&Who::Admin, Protocol::H1).await;
     let latin = http::HeaderValue::from_bytes(b"j\xfcrgen").unwrap();
-    check(&mut broken, review().header("impersonate-user", latin), 400, "is no UTF-8 text").await;
+    check(&mut broken, review().header("impersonate-user", latin), 400, "is not valid UTF-8").await;
     let umlaut = http::HeaderValue::from_bytes("jürgen".as_bytes()).unwrap();
     check(&mut broken, review().header("impersonate-user", umlaut), 201, "jürgen").await;
 
@@ -100,14 +100,14 @@ async fn who_acts_as_another_says_as_whom_and_may() {
 }
 
 #[tokio::test]
-async fn nobody_waits_for_what_a_stranger_sends() {
+async fn does_not_wait_for_unauthorized_body() {
     let cluster = Cluster::with(|config| config.max_writes_in_flight = 1).await;
     let path = format!("POST {CORE}/configmaps");
     for protocol in BOTH {
         let mut stranger = cluster.connect(&Who::Anonymous, protocol).await;
         let never = ask(&path).with("content-type", "application/json").chunks(stream::pending());
         let refused =
-            tokio::time::timeout(PATIENCE, stranger.begin(never)).await.expect("nothing is waited for").unwrap();
+            tokio::time::timeout(PATIENCE, stranger.begin(never)).await.expect("the server responds without reading the body").unwrap();
         assert_eq!(refused.status(), 403);
         let mut admin = cluster.admin(protocol).await;
         let object = json!({ "metadata": { "generateName": "a-" } });
@@ -116,7 +116,7 @@ async fn nobody_waits_for_what_a_stranger_sends() {
 }
 
 #[tokio::test]
-async fn a_refused_body_is_no_broken_connection() {
+async fn denied_body_does_not_break_connection() {
     let cluster = Cluster::new().await;
     for protocol in BOTH {
         let mut stranger = cluster.connect(&Who::Anonymous, protocol).await;
@@ -129,7 +129,7 @@ async fn a_refused_body_is_no_broken_connection() {
 }
 
 #[tokio::test]
-async fn a_node_requests_certificates_only_in_its_own_name() {
+async fn node_requests_certificates_only_in_own_name() {
     let cluster = Cluster::new().await;
     let node = cluster.server.client().of(User::node("n1"), "test");
     let cases = [
@@ -151,7 +151,7 @@ async fn a_node_requests_certificates_only_in_its_own_name() {
 }
 
 #[tokio::test]
-async fn a_node_reads_only_its_own_volume_attachments() {
+async fn node_reads_only_own_volume_attachments() {
     let cluster = Cluster::new().await;
     let admin = cluster.server.client().of(User::new("admin", &["system:masters"]), "test");
     let spec = json!({ "attacher": "d", "nodeName": "n1", "source": { "persistentVolumeName": "v" } });

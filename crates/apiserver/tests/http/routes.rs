@@ -108,7 +108,7 @@ async fn monitoring_routes_deny_users_without_permissions() {
 }
 
 #[tokio::test]
-async fn a_certificate_does_not_authenticate_a_cross_site_request() {
+async fn certificate_does_not_authenticate_cross_site_request() {
     const REVIEW: &str = "POST /apis/authentication.k8s.io/v1/selfsubjectreviews";
     const FOREIGN: &str = "https://other.example";
     let cluster = Cluster::new().await;

@@ -1,4 +1,4 @@
-//! Logs and commands over WebSockets, in the protocols that clients have named since the first.
+//! Logs and exec over WebSockets, in every subprotocol version.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::{
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
-/// A node whose containers say `hi`.
+/// A fake node whose containers print `hi`.
 struct Node;
 
 #[async_trait]
@@ -43,7 +43,7 @@ impl Kubelets for Node {
     }
 }
 
-/// The head of the answer to a client that names this protocol, or none; and all that comes after an upgrade.
+/// Opens a WebSocket with an optional subprotocol. Returns the response head and all data after the upgrade.
 async fn opened(cluster: &Cluster, path: &str, protocol: Option<&str>) -> (String, Vec<u8>) {
     let mut tls = cluster.tls(&Who::Admin, Protocol::H1).await;
     let named = protocol.map(|protocol| format!("sec-websocket-protocol: {protocol}\r\n")).unwrap_or_default();
@@ -59,13 +59,13 @@ async fn opened(cluster: &Cluster, path: &str, protocol: Option<&str>) -> (Strin
     let head = String::from_utf8(head).unwrap().to_ascii_lowercase();
     let mut said = Vec::new();
     while head.starts_with("http/1.1 101 ") && !said.ends_with(&[0x88, 2, 3, 0xe8]) {
-        assert_ne!(tls.read_buf(&mut said).await.unwrap(), 0, "no goodbye after {said:?}");
+        assert_ne!(tls.read_buf(&mut said).await.unwrap(), 0, "no close frame after {said:?}");
     }
     (head, said)
 }
 
 #[tokio::test]
-async fn clients_of_every_age_get_what_they_understand() {
+async fn serves_every_subprotocol_version() {
     let cluster = Cluster::new().await;
     cluster.server.reach(Arc::new(Node));
     let mut admin = cluster.admin(Protocol::H1).await;
@@ -94,7 +94,7 @@ async fn clients_of_every_age_get_what_they_understand() {
 }
 
 #[tokio::test]
-async fn a_browser_follows_a_collection() {
+async fn watches_over_websocket() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     for name in ["a", "b"] {
@@ -104,7 +104,7 @@ async fn a_browser_follows_a_collection() {
     let (head, said) = opened(&cluster, "?watch=1&timeoutSeconds=1", Some("base64.binary.k8s.io")).await;
     assert!(head.starts_with("http/1.1 101 "), "{head}");
     let events: Vec<_> = said.split(|byte| *byte == b'\n').collect();
-    // Each is a message of text, whose length is in two bytes.
+    // Each event is a text message with a two-byte length.
     assert!(events.len() == 3 && events[..2].iter().all(|event| event.starts_with(&[0x81, 126])), "{said:?}");
     assert!(events[..2].iter().all(|event| event[4..].starts_with(br#"{"type":"ADDED""#) && event.ends_with(b"}")));
     let (head, _) = opened(&cluster, "?watch=1&resourceVersion=x", None).await;

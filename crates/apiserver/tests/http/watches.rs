@@ -1,4 +1,4 @@
-//! A watch as it crosses the wire.
+//! Watches over HTTP.
 
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
@@ -12,7 +12,7 @@ use crate::{
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
-/// Reads events, line by line.
+/// Reads watch events line by line.
 pub(crate) struct Lines {
     body: Incoming,
     read: BytesMut,
@@ -34,7 +34,7 @@ impl Lines {
         Self { body: response.into_body(), read: BytesMut::new() }
     }
 
-    /// The next line; `None` at the end.
+    /// Returns the next line, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Option<Bytes> {
         loop {
             if let Some(end) = self.read.iter().position(|byte| *byte == b'\n') {
@@ -43,14 +43,14 @@ impl Lines {
             match self.body.frame().await {
                 Some(frame) => self.read.extend_from_slice(&frame.unwrap().into_data().unwrap()),
                 None => {
-                    assert!(self.read.is_empty(), "the last line is whole");
+                    assert!(self.read.is_empty(), "the last line is complete");
                     return None;
                 }
             }
         }
     }
 
-    /// The next event, as its type and the object's name.
+    /// Returns the next event's type and object name.
     pub(crate) async fn event(&mut self) -> Option<(String, String)> {
         let event: Value = serde_json::from_slice(&self.next().await?).unwrap();
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -63,7 +63,7 @@ fn told(kind: &str, name: &str) -> Option<(String, String)> {
 }
 
 #[tokio::test]
-async fn every_event_is_a_line_sent_at_once() {
+async fn sends_each_event_immediately_as_a_line() {
     let cluster = Cluster::new().await;
     for protocol in BOTH {
         let mut admin = cluster.admin(Protocol::H2).await;
@@ -84,14 +84,14 @@ async fn every_event_is_a_line_sent_at_once() {
 }
 
 #[tokio::test]
-async fn rows_tell_ages_as_of_their_event() {
+async fn table_rows_show_age_at_event_time() {
     let cluster = Cluster::new().await;
     let (mut admin, mut watcher) = (cluster.admin(Protocol::H2).await, cluster.admin(Protocol::H2).await);
     check(&mut admin, ask(&format!("POST {MAPS}")).json(&json!({ "metadata": { "name": "a" } })), 201, "").await;
     let table = "application/json;as=Table;v=v1;g=meta.k8s.io";
     let only = "resourceVersion=0&fieldSelector=metadata.name%3Da";
     let mut lines = Lines::open_as(&mut watcher, only, table).await;
-    lines.next().await.expect("it is there");
+    lines.next().await.expect("the initial event");
     for hours in [3, 5] {
         clock::set_offset_millis(hours * 3_600_000);
         let patch = ask(&format!("PATCH {MAPS}/a")).with("content-type", "application/merge-patch+json");
@@ -103,7 +103,7 @@ async fn rows_tell_ages_as_of_their_event() {
 }
 
 #[tokio::test]
-async fn a_watch_ends_at_its_time_with_a_bookmark() {
+async fn watch_ends_with_bookmark_at_timeout() {
     let cluster = Cluster::new().await;
     for protocol in BOTH {
         let mut watcher = cluster.admin(protocol).await;
@@ -122,13 +122,13 @@ async fn a_watch_ends_at_its_time_with_a_bookmark() {
 }
 
 #[tokio::test]
-async fn a_watch_that_fails_says_why_in_its_last_line() {
+async fn failed_watch_ends_with_error_event() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H2).await;
     let map = json!({ "metadata": { "name": "seen" } });
     check(&mut admin, ask(&format!("POST {MAPS}")).json(&map), 201, "").await;
     let mut lines = Lines::open(&mut admin, "resourceVersion=1").await;
-    assert!(lines.event().await.is_some(), "the window reaches back to the start");
+    assert!(lines.event().await.is_some(), "the history covers the start revision");
     cluster.storage.memory.disconnect_all();
     let last = loop {
         let line: Value = serde_json::from_slice(&lines.next().await.unwrap()).unwrap();

@@ -1,4 +1,4 @@
-//! Webhooks as servers with TLS: they change objects, refuse them, and are away.
+//! Webhooks over real TLS: mutation, denial, conversion and outages.
 
 use std::{convert::Infallible, net::Ipv4Addr, sync::Arc};
 
@@ -20,7 +20,7 @@ const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 
-/// Serves until the test ends; returns its port.
+/// Starts a webhook server that runs until the test ends, and returns its port.
 async fn serve(authority: &Authority) -> u16 {
     let (certificate, key) = authority.leaf("webhook", "");
     serve_as(&certificate, &key).await
@@ -46,7 +46,8 @@ async fn serve_as(certificate: &rcgen::Certificate, key: &rcgen::KeyPair) -> u16
     port
 }
 
-/// `/label` labels what it sees, `/add` adds two fields, `/judge` refuses what is called bad, `/convert` makes versions of tabs of each other.
+/// `/label` adds a label, `/add` adds two fields, `/judge` denies objects named `bad`, and `/convert` converts between
+/// versions.
 async fn answer(request: Request<Incoming>) -> Result<Response<Full<bytes::Bytes>>, Infallible> {
     let path = request.uri().path().to_owned();
     let body = request.into_body().collect().await.unwrap().to_bytes();
@@ -83,13 +84,13 @@ async fn answer(request: Request<Incoming>) -> Result<Response<Full<bytes::Bytes
     Ok(Response::new(Full::new(review.to_string().into())))
 }
 
-/// What v1 calls `spec.size` is `spec.replicas` in v2.
+/// Converts between `spec.size` in v1 and `spec.replicas` in v2.
 fn converted(asked: &Value) -> Value {
     let wanted = asked["desiredAPIVersion"].as_str().unwrap();
     let (from, to) = if wanted.ends_with("/v2") { ("size", "replicas") } else { ("replicas", "size") };
     let mut objects = asked["objects"].as_array().unwrap().clone();
     for object in &mut objects {
-        assert_ne!(object["apiVersion"], wanted, "nobody asks for what is there");
+        assert_ne!(object["apiVersion"], wanted, "no conversion to the same version is requested");
         object["apiVersion"] = wanted.into();
         let size = object["spec"].as_object_mut().unwrap().remove(from);
         object["spec"][to] = size.unwrap_or_default();
@@ -122,7 +123,7 @@ fn map(name: &str) -> Value {
 }
 
 #[tokio::test]
-async fn webhooks_change_objects_and_then_judge_them() {
+async fn mutating_webhooks_run_before_validating() {
     let cluster = Cluster::new().await;
     let port = serve(&cluster.authority).await;
     let mut admin = cluster.admin(Protocol::H1).await;
@@ -130,7 +131,7 @@ async fn webhooks_change_objects_and_then_judge_them() {
     configure(&mut admin, "mutating", "first", webhook(&cluster, port, "/label", &json!({ "rules": [rule] }))).await;
     configure(&mut admin, "validating", "second", webhook(&cluster, port, "/judge", &json!({}))).await;
     let made = check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("good")), 201, "CREATE-admin").await;
-    assert!(made.header("warning").contains("CREATE-admin"), "judges see what others made of it");
+    assert!(made.header("warning").contains("CREATE-admin"), "validating webhooks see the mutated object");
     let why = r#"admission webhook \"maps.example.com\" denied the request: bad by name"#;
     check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("bad")), 403, why).await;
     check(&mut admin, ask(&format!("POST {MAPS}?dryRun=All")).json(&map("bad")), 403, why).await;
@@ -142,7 +143,7 @@ async fn webhooks_change_objects_and_then_judge_them() {
 }
 
 #[tokio::test]
-async fn through_scale_a_webhook_sees_the_scale() {
+async fn webhook_sees_scale_object() {
     let cluster = Cluster::new().await;
     let port = serve(&cluster.authority).await;
     let mut admin = cluster.admin(Protocol::H1).await;
@@ -160,7 +161,7 @@ async fn through_scale_a_webhook_sees_the_scale() {
 }
 
 #[tokio::test]
-async fn a_webhook_that_is_away_holds_up_what_it_must_see_and_never_its_own_repair() {
+async fn unreachable_webhook_blocks_writes_but_not_its_own_configuration() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     let away = |more: Value| webhook(&cluster, 1, "/", &more);
@@ -179,7 +180,7 @@ async fn a_webhook_that_is_away_holds_up_what_it_must_see_and_never_its_own_repa
 }
 
 #[tokio::test]
-async fn a_webhook_makes_one_version_of_another() {
+async fn conversion_webhook_converts_versions() {
     const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
     let cluster = Cluster::new().await;
     let port = serve(&cluster.authority).await;
@@ -198,7 +199,7 @@ async fn a_webhook_makes_one_version_of_another() {
             "group": "example.com", "scope": "Namespaced", "names": names, "versions": [version("v1", "size"), version("v2", "replicas")],
             "conversion": { "strategy": "Webhook", "webhook": { "clientConfig": client, "conversionReviewVersions": ["v1"] } },
         },
-        // The controller that accepts names does not run here.
+        // The naming controller does not run here.
         "status": { "acceptedNames": names, "conditions": [{ "type": "Established", "status": "True" }], "storedVersions": ["v1"] },
     });
     check(&mut admin, ask(&format!("POST {DEFINITIONS}")).json(&definition), 201, "").await;
@@ -233,7 +234,7 @@ async fn a_webhook_makes_one_version_of_another() {
 }
 
 #[tokio::test]
-async fn what_a_webhook_adds_beside_the_schema_is_pruned() {
+async fn prunes_unknown_fields_added_by_webhook() {
     let cluster = Cluster::new().await;
     let port = serve(&cluster.authority).await;
     let mut admin = cluster.admin(Protocol::H1).await;
@@ -247,7 +248,7 @@ async fn what_a_webhook_adds_beside_the_schema_is_pruned() {
 }
 
 #[tokio::test]
-async fn a_webhook_with_a_self_signed_certificate_sees_the_last_finalizer_removed() {
+async fn self_signed_webhook_sees_last_finalizer_removed() {
     let cluster = Cluster::new().await;
     let (mut params, key) =
         (rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap(), rcgen::KeyPair::generate().unwrap());
@@ -266,7 +267,7 @@ async fn a_webhook_with_a_self_signed_certificate_sees_the_last_finalizer_remove
 }
 
 #[tokio::test]
-async fn a_webhook_cannot_nest_an_object_too_deep() {
+async fn webhook_cannot_nest_object_too_deep() {
     const REVISIONS: &str = "/apis/apps/v1/namespaces/default/controllerrevisions";
     let cluster = Cluster::new().await;
     let port = serve(&cluster.authority).await;

@@ -1,4 +1,4 @@
-//! A small HTTP client, and [`check`]: what is asked and what must come of it.
+//! A small HTTP client, and [`check`], which asserts on a request's response.
 
 use std::convert::Infallible;
 
@@ -14,13 +14,12 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// A client's end of a TLS stream.
+/// The client side of a TLS stream.
 pub(crate) type Tls<S> = tokio_rustls::client::TlsStream<S>;
 
-/// A request's body.
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
-/// Which HTTP is spoken.
+/// The HTTP version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     H1,
@@ -36,16 +35,16 @@ impl Protocol {
     }
 }
 
-/// Both of them.
+/// Both HTTP versions.
 pub(crate) const BOTH: [Protocol; 2] = [Protocol::H1, Protocol::H2];
 
-/// A request to be sent.
+/// A request to send.
 pub(crate) struct Ask {
     what: String,
     request: Request<Body>,
 }
 
-/// `GET /path`, without a body.
+/// Builds a request without a body from a line such as `GET /path`.
 pub(crate) fn ask(line: &str) -> Ask {
     let (method, path) = line.split_once(' ').unwrap();
     let builder = Request::builder().method(Method::from_bytes(method.as_bytes()).unwrap());
@@ -72,14 +71,14 @@ impl Ask {
         self
     }
 
-    /// Sends the body as the chunks come.
+    /// Streams the body from `chunks`.
     pub(crate) fn chunks(mut self, chunks: impl futures::Stream<Item = Bytes> + Send + 'static) -> Self {
         *self.request.body_mut() = StreamBody::new(chunks.map(|c| Ok(Frame::data(c)))).boxed_unsync();
         self
     }
 }
 
-/// What came back, whole.
+/// A complete response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) code: u16,
@@ -101,7 +100,7 @@ impl Answer {
     }
 }
 
-/// A connection on which requests can be sent. HTTP/2 can be cloned, and asked several things at once.
+/// A client connection. An HTTP/2 sender can be cloned for concurrent requests.
 #[derive(Debug)]
 pub(crate) enum Connection {
     H1(http1::SendRequest<Body>),
@@ -125,7 +124,7 @@ impl Connection {
         }
     }
 
-    /// The answer's head; its body is still to come.
+    /// Sends a request and returns once the response headers have arrived.
     pub(crate) async fn begin(&mut self, ask: Ask) -> hyper::Result<Response<Incoming>> {
         let mut request = ask.request;
         match self {
@@ -150,15 +149,15 @@ impl Connection {
     }
 }
 
-/// The answer has this code, and its body contains `expect`.
+/// Sends a request, and asserts that the response has `code` and that its body contains `expect`.
 pub(crate) async fn check(connection: &mut Connection, ask: Ask, code: u16, expect: &str) -> Answer {
     let what = ask.what.clone();
     let answer = connection.send(ask).await;
     assert_eq!(answer.code, code, "{what}: {}", answer.text());
     assert!(answer.text().contains(expect), "{what}: {}", answer.text());
     if code >= 400 && answer.header("content-type") == "application/json" {
-        assert_eq!(answer.json()["code"], code, "{what}: the Status tells the code too");
+        assert_eq!(answer.json()["code"], code, "{what}: the Status has the same code");
     }
-    assert!(!answer.header("audit-id").is_empty(), "{what}: every answer has an audit id");
+    assert!(!answer.header("audit-id").is_empty(), "{what}: every response has an audit ID");
     answer
 }

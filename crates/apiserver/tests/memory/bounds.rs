@@ -12,7 +12,7 @@ fn nested(levels: usize, key: &str) -> Value {
 }
 
 #[tokio::test]
-async fn whatever_a_patch_stores_can_be_written_back() {
+async fn patched_object_can_be_written_back() {
     let (_server, admin) = cluster().await;
     let mut codes = Vec::new();
     for levels in 90..=99 {
@@ -30,7 +30,7 @@ async fn whatever_a_patch_stores_can_be_written_back() {
 }
 
 #[tokio::test]
-async fn an_object_that_was_stored_too_deep_can_be_read_and_deleted() {
+async fn too_deep_stored_object_can_be_read_and_deleted() {
     let storage = MemoryStorage::new(State::default());
     let (_server, admin) = cluster_on(&storage, Config::default()).await;
     for (levels, can_update) in [(110, true), (130, false), (400, false)] {

@@ -1,4 +1,4 @@
-//! API servers over a store in memory, and their administrator. Main function: [`cluster`].
+//! Test API servers with an in-memory store.
 
 use std::sync::Arc;
 
@@ -8,12 +8,12 @@ use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use store::{MemoryStorage, State};
 
-/// A server with what bootstrap makes, and its administrator.
+/// Returns a bootstrapped server and an administrator's client.
 pub(crate) async fn cluster() -> (ApiServer, Client) {
     cluster_on(&MemoryStorage::new(State::default()), Config::default()).await
 }
 
-/// One of the servers of a store.
+/// Like [`cluster`], on an existing store.
 pub(crate) async fn cluster_on(storage: &MemoryStorage, config: Config) -> (ApiServer, Client) {
     let key = KeyPair::generate().unwrap();
     let certificate = CertificateParams::new(vec!["localhost".to_owned()]).unwrap().self_signed(&key).unwrap();

@@ -1,4 +1,4 @@
-//! Evictions over memory, through the in-process client: what budgets let go, and what they say otherwise.
+//! Evictions and PodDisruptionBudgets.
 
 use api::kinds::{pod::POD, pod_disruption_budget::POD_DISRUPTION_BUDGET as BUDGET};
 use apiserver::{ApiError, Client, client::PatchType};
@@ -8,7 +8,7 @@ use crate::cluster::cluster;
 
 const VIOLATION: &str = "Cannot evict pod as it would violate the pod's disruption budget.";
 
-/// A pod of `app: a` on a node, in a phase, ready or not.
+/// Creates a scheduled pod with the label `app: a` and the given phase and readiness.
 async fn pod(client: &Client, name: &str, phase: &str, ready: &str) {
     let spec = json!({ "nodeName": "node", "containers": [{ "name": "a", "image": "a:1" }] });
     let pod = json!({ "metadata": { "name": name, "labels": { "app": "a" } }, "spec": spec });
@@ -17,7 +17,7 @@ async fn pod(client: &Client, name: &str, phase: &str, ready: &str) {
     client.patch(&POD, "default", name, "status", &status, PatchType::MergePatch).await.unwrap();
 }
 
-/// A budget of these pods whose controller has worked it out so.
+/// Creates a budget for those pods, with the status that its controller would have computed.
 async fn budget(client: &Client, name: &str, spec: Value, status: Value) {
     let mut budget = json!({ "metadata": { "name": name }, "spec": spec });
     budget["spec"]["selector"] = json!({ "matchLabels": { "app": "a" } });
@@ -53,7 +53,7 @@ fn refused(error: &ApiError, why: &str, retry_after: Option<u32>) {
 }
 
 #[tokio::test]
-async fn a_pod_without_a_budget_goes_and_says_why() {
+async fn evicts_pod_without_budget_and_sets_condition() {
     let (_server, admin) = cluster().await;
     pod(&admin, "p", "Running", "True").await;
     evict(&admin, "p", json!({ "dryRun": ["All"] })).await.unwrap();
@@ -68,7 +68,7 @@ async fn a_pod_without_a_budget_goes_and_says_why() {
 }
 
 #[tokio::test]
-async fn an_eviction_is_taken_from_the_budget_at_once() {
+async fn eviction_decrements_budget_atomically() {
     let (_server, admin) = cluster().await;
     for name in ["p", "q"] {
         pod(&admin, name, "Running", "True").await;
@@ -87,7 +87,7 @@ async fn an_eviction_is_taken_from_the_budget_at_once() {
 }
 
 #[tokio::test]
-async fn a_budget_that_is_spent_unknown_or_not_alone_refuses() {
+async fn exhausted_stale_or_ambiguous_budget_rejects() {
     let (_server, admin) = cluster().await;
     pod(&admin, "p", "Running", "True").await;
     budget(&admin, "b", json!({ "minAvailable": 1 }), worked_out(0, 1, 1)).await;
@@ -105,7 +105,7 @@ async fn a_budget_that_is_spent_unknown_or_not_alone_refuses() {
 }
 
 #[tokio::test]
-async fn pods_that_serve_nobody_go_without_being_counted() {
+async fn unready_pods_are_evicted_without_counting() {
     let check = async |phase: &str, ready: &str, spec: Value, status: Value, expect: bool| {
         let (_server, admin) = cluster().await;
         pod(&admin, "p", phase, ready).await;
@@ -127,7 +127,7 @@ async fn pods_that_serve_nobody_go_without_being_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn evictions_at_the_same_time_never_take_more_than_there_is() {
+async fn concurrent_evictions_never_exceed_budget() {
     const PODS: usize = 12;
     const ALLOWED: usize = 3;
     let (_server, admin) = cluster().await;

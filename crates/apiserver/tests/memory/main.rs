@@ -1,6 +1,6 @@
-//! The API over memory, through the in-process client: no sockets, no disk, no other node.
+//! Tests the API through the in-process client and an in-memory store, without sockets, disk or other nodes.
 
-#![allow(clippy::unwrap_used, reason = "a test's helpers may fail loudly")]
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod bounds;
 mod cluster;

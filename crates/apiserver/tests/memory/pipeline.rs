@@ -1,4 +1,4 @@
-//! The pipeline over memory, through the in-process client: what is asked, and what comes of it.
+//! The generic request pipeline.
 
 use api::kinds::{
     Kind, config_map::CONFIG_MAP, namespace::NAMESPACE, rbac, secret::SECRET, service_account::SERVICE_ACCOUNT,
@@ -26,7 +26,7 @@ fn told(result: Result<Value, ApiError>) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn refuses_in_the_words_of_kubernetes() {
+async fn errors_match_upstream() {
     let (_server, admin) = cluster().await;
     let create =
         async |kind: &'static Kind, namespace: &str, object: Value| told(admin.create(kind, namespace, &object).await);
@@ -63,7 +63,7 @@ async fn refuses_in_the_words_of_kubernetes() {
 }
 
 #[tokio::test]
-async fn a_write_that_says_nothing_new_makes_no_revision() {
+async fn no_op_write_creates_no_revision() {
     let (_server, admin) = cluster().await;
     let made = admin.create(&CONFIG_MAP, "default", &config_map("a", &json!({ "k": "v" }))).await.unwrap();
     let same = admin.update(&CONFIG_MAP, "", &made).await.unwrap();
@@ -76,7 +76,7 @@ async fn a_write_that_says_nothing_new_makes_no_revision() {
 }
 
 #[tokio::test]
-async fn many_writers_of_one_object_all_get_through() {
+async fn concurrent_writers_all_succeed() {
     let (_server, admin) = cluster().await;
     admin.create(&CONFIG_MAP, "default", &config_map("a", &json!({}))).await.unwrap();
     let writes = (0..16).map(|i| {
@@ -94,7 +94,7 @@ async fn many_writers_of_one_object_all_get_through() {
 }
 
 #[tokio::test]
-async fn finalizers_put_off_the_end() {
+async fn finalizers_delay_deletion() {
     let (_server, admin) = cluster().await;
     let mut object = config_map("a", &json!({}));
     object["metadata"]["finalizers"] = json!(["example.com/wait"]);
@@ -107,7 +107,7 @@ async fn finalizers_put_off_the_end() {
 }
 
 #[tokio::test]
-async fn a_page_can_be_had_from_any_server_while_the_window_reaches_back_and_then_from_the_first() {
+async fn any_server_serves_pages_within_history_then_only_the_first() {
     let storage = MemoryStorage::new(State::default());
     let ((_one, admin), (_two, other)) =
         (cluster_on(&storage, Config::default()).await, cluster_on(&storage, Config::default()).await);
@@ -165,7 +165,7 @@ async fn next(feed: &mut Box<dyn ChangeStream>) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_selecting_watch_sees_objects_come_and_go() {
+async fn selecting_watch_sees_objects_enter_and_leave() {
     let (_server, admin) = cluster().await;
     admin.create(&SECRET, "default", &json!({ "metadata": { "name": "a", "labels": { "x": "1" } } })).await.unwrap();
     let parameters = [
@@ -189,7 +189,7 @@ async fn a_selecting_watch_sees_objects_come_and_go() {
 }
 
 #[tokio::test]
-async fn nobody_does_what_no_role_grants() {
+async fn denies_what_no_role_grants() {
     let (server, admin) = cluster().await;
     let follower = tokio::spawn(async move { server.follow().await });
     let account = admin.of(User::service_account("default", "s", ""), "test");
@@ -214,7 +214,7 @@ async fn nobody_does_what_no_role_grants() {
 }
 
 #[tokio::test]
-async fn every_writer_owns_what_it_wrote() {
+async fn each_writer_owns_its_fields() {
     let (_server, admin) = cluster().await;
     let made = admin.create(&CONFIG_MAP, "default", &config_map("a", &json!({ "k": "v" }))).await.unwrap();
     let entry = &made["metadata"]["managedFields"][0];
@@ -223,7 +223,7 @@ async fn every_writer_owns_what_it_wrote() {
 }
 
 #[tokio::test]
-async fn a_right_is_there_as_soon_as_it_is_granted_whichever_server_is_asked() {
+async fn new_permission_applies_immediately_on_every_server() {
     let storage = MemoryStorage::new(State::default());
     let (one, admin) = cluster_on(&storage, Config::default()).await;
     let (two, _) = cluster_on(&storage, Config::default()).await;

@@ -1,4 +1,4 @@
-//! Pods over memory, through the in-process client: how they come, are bound, run by a node's kubelet, and end.
+//! The pod lifecycle in the API: creation, binding, kubelet access and deletion.
 
 use api::kinds::{
     config_map::CONFIG_MAP,
@@ -39,7 +39,7 @@ fn told(answer: Result<Value, ApiError>) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn a_new_pod_is_completed() {
+async fn admission_completes_new_pod() {
     let (_server, admin) = cluster().await;
     let pod = create(&admin, "p", json!({ "initContainers": [{ "name": "i", "image": "i" }] })).await.unwrap();
     let spec = &pod["spec"];
@@ -61,14 +61,14 @@ async fn a_new_pod_is_completed() {
     assert_eq!((bears(0), bears(1)), (("node.kubernetes.io/not-ready", 300), ("node.kubernetes.io/unreachable", 300)));
     let owned = pod["metadata"]["managedFields"][0]["fieldsV1"].to_string();
     assert!(owned.contains("f:containers"), "{owned}");
-    // What the cluster adds is nobody's.
+    // Fields added by admission have no manager.
     for field in ["f:volumes", "f:volumeMounts", "f:tolerations", "f:serviceAccountName", "f:priority"] {
         assert!(!owned.contains(field), "{field} in {owned}");
     }
 }
 
 #[tokio::test]
-async fn what_a_pod_says_itself_is_obeyed() {
+async fn explicit_pod_settings_are_kept() {
     let (_server, admin) = cluster().await;
     let account = json!({ "metadata": { "name": "s" }, "automountServiceAccountToken": false, "imagePullSecrets": [{ "name": "pull" }] });
     admin.create(&SERVICE_ACCOUNT, "default", &account).await.unwrap();
@@ -91,7 +91,7 @@ async fn what_a_pod_says_itself_is_obeyed() {
 }
 
 #[tokio::test]
-async fn refuses_what_cannot_be() {
+async fn rejects_invalid_pods() {
     let (_server, admin) = cluster().await;
     let check = async |spec: Value, code: u16, expect: &str| {
         let (got, message) = told(create(&admin, "p", spec).await);
@@ -113,7 +113,7 @@ async fn refuses_what_cannot_be() {
 }
 
 #[tokio::test]
-async fn a_pod_is_bound_once() {
+async fn pod_is_bound_only_once() {
     let (_server, admin) = cluster().await;
     let zone = json!({ "topology.kubernetes.io/zone": "z" });
     admin.create(&NODE, "", &json!({ "metadata": { "name": "n1", "labels": zone } })).await.unwrap();
@@ -142,7 +142,7 @@ async fn a_pod_is_bound_once() {
 }
 
 #[tokio::test]
-async fn a_pod_on_a_node_is_given_its_time() {
+async fn scheduled_pod_gets_grace_period() {
     let (_server, admin) = cluster().await;
     for name in ["p", "q", "free"] {
         create(&admin, name, json!({})).await.unwrap();
@@ -176,7 +176,7 @@ async fn a_pod_on_a_node_is_given_its_time() {
 }
 
 #[tokio::test]
-async fn parts_of_a_pod_change_by_their_own_paths() {
+async fn pod_fields_change_through_their_subresources() {
     let (_server, admin) = cluster().await;
     create(
         &admin,
@@ -212,7 +212,7 @@ async fn parts_of_a_pod_change_by_their_own_paths() {
 }
 
 #[tokio::test]
-async fn a_client_in_go_writes_back_what_it_read() {
+async fn go_client_can_write_back_what_it_read() {
     let (_server, admin) = cluster().await;
     let said = json!({ "nodeName": "", "containers": [{
         "name": "a", "image": "i:1", "tty": false, "env": [{ "name": "E", "value": "" }],
@@ -230,7 +230,7 @@ async fn a_client_in_go_writes_back_what_it_read() {
 }
 
 #[tokio::test]
-async fn a_kubelet_serves_the_pods_of_its_node_alone() {
+async fn kubelet_accesses_only_pods_on_its_node() {
     let (server, admin) = cluster().await;
     let follower = tokio::spawn(async move { server.follow().await });
     let kubelet = admin.of(User::new("system:node:n1", &["system:nodes"]), "kubelet");
@@ -284,7 +284,7 @@ async fn a_kubelet_serves_the_pods_of_its_node_alone() {
 }
 
 #[tokio::test]
-async fn a_token_ends_with_its_pod() {
+async fn token_is_invalid_after_pod_deletion() {
     let (_server, admin) = cluster().await;
     admin.create(&SERVICE_ACCOUNT, "default", &json!({ "metadata": { "name": "s" } })).await.unwrap();
     let pod = create(&admin, "p", json!({})).await.unwrap();
@@ -309,7 +309,7 @@ async fn a_token_ends_with_its_pod() {
 }
 
 #[tokio::test]
-async fn a_resize_stays_within_the_limit_range() {
+async fn resize_stays_within_limit_range() {
     let (_server, admin) = cluster().await;
     let range =
         json!({ "metadata": { "name": "r" }, "spec": { "limits": [{ "type": "Container", "max": { "cpu": "2" } }] } });

@@ -1,4 +1,4 @@
-//! Quotas and ranges over memory, through the in-process client.
+//! ResourceQuotas and LimitRanges.
 
 use api::kinds::{
     config_map::CONFIG_MAP, limit_range::LIMIT_RANGE, pod::POD, resource_quota::RESOURCE_QUOTA, service::SERVICE,
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::cluster;
 
-/// A quota whose controller has counted: nothing yet.
+/// Creates a quota whose status shows zero usage.
 async fn limit(admin: &Client, hard: Value) {
     let quota = json!({ "metadata": { "name": "q" }, "spec": { "hard": hard } });
     let mut quota = admin.create(&RESOURCE_QUOTA, "default", &quota).await.unwrap();
@@ -27,7 +27,7 @@ fn named(name: &str) -> Value {
 }
 
 #[tokio::test]
-async fn no_number_of_clients_at_once_gets_past_a_quota() {
+async fn concurrent_clients_cannot_exceed_quota() {
     let (_server, admin) = cluster().await;
     limit(&admin, json!({ "configmaps": "10" })).await;
     let objects: Vec<Value> = (0..40).map(|number| named(&format!("c{number}"))).collect();
@@ -41,7 +41,7 @@ async fn no_number_of_clients_at_once_gets_past_a_quota() {
 }
 
 #[tokio::test]
-async fn a_quota_that_is_not_counted_yet_refuses() {
+async fn quota_without_status_rejects() {
     let (_server, admin) = cluster().await;
     let quota = json!({ "metadata": { "name": "q" }, "spec": { "hard": { "configmaps": "1" } } });
     admin.create(&RESOURCE_QUOTA, "default", &quota).await.unwrap();
@@ -51,7 +51,7 @@ async fn a_quota_that_is_not_counted_yet_refuses() {
 }
 
 #[tokio::test]
-async fn a_service_that_opens_ports_is_counted_anew() {
+async fn service_update_is_charged_for_new_node_ports() {
     let (_server, admin) = cluster().await;
     limit(&admin, json!({ "services": "2", "services.nodeports": "0" })).await;
     let service = json!({ "metadata": { "name": "s" }, "spec": { "ports": [{ "port": 80 }] } });
@@ -63,7 +63,7 @@ async fn a_service_that_opens_ports_is_counted_anew() {
 }
 
 #[tokio::test]
-async fn a_range_fills_in_and_refuses() {
+async fn limit_range_sets_defaults_and_rejects() {
     let (_server, admin) = cluster().await;
     let item = json!({ "type": "Container", "max": { "cpu": "1" }, "defaultRequest": { "cpu": "100m" } });
     let range = json!({ "metadata": { "name": "r" }, "spec": { "limits": [item] } });

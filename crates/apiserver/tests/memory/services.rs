@@ -1,4 +1,4 @@
-//! Services over memory, through the in-process client: what addresses and ports they are given, keep and let go.
+//! Allocation and release of Service addresses and node ports.
 
 use api::kinds::{ip_address::IP_ADDRESS, service::SERVICE, service_cidr::SERVICE_CIDR};
 use apiserver::{ApiError, ApiServer, Client, Config, client::PatchType};
@@ -7,7 +7,7 @@ use store::{MemoryStorage, State};
 
 use crate::cluster::cluster_on;
 
-/// A cluster with these ranges of addresses, and three node ports.
+/// Starts a server with these Service ranges and three node ports.
 async fn ranges(ranges: &[&str]) -> (ApiServer, Client) {
     let ranges = ranges.iter().map(|range| (*range).to_owned()).collect();
     let config = Config { service_ranges: ranges, service_node_ports: "30000-30002".into(), ..Config::default() };
@@ -32,7 +32,7 @@ async fn addresses(client: &Client) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn an_address_is_one_services_until_it_goes() {
+async fn address_is_exclusive_until_released() {
     let (_server, admin) = ranges(&["10.0.0.0/29"]).await;
     let cidr = admin.get(&SERVICE_CIDR, "", "kubernetes").await.unwrap();
     assert_eq!(cidr["spec"]["cidrs"], json!(["10.0.0.0/29"]));
@@ -67,13 +67,13 @@ async fn an_address_is_one_services_until_it_goes() {
     let heir = create(&admin, "g", json!({ "ports": ports })).await.unwrap();
     assert_eq!(heir["spec"]["clusterIP"], "10.0.0.3");
     change(&admin, "g", json!({ "type": "ExternalName", "externalName": "x.example" })).await.unwrap();
-    assert!(!addresses(&admin).await.contains(&"10.0.0.3".to_owned()), "a type change lets the address go");
+    assert!(!addresses(&admin).await.contains(&"10.0.0.3".to_owned()), "a type change releases the address");
     let back = change(&admin, "g", json!({ "type": "ClusterIP" })).await.unwrap();
     assert_eq!(back["spec"]["clusterIP"], "10.0.0.3");
 }
 
 #[tokio::test]
-async fn node_ports_are_given_named_and_let_go() {
+async fn allocates_and_releases_node_ports() {
     let (_server, admin) = ranges(&["10.0.0.0/24"]).await;
     let spec = |port: Value| json!({ "type": "NodePort", "ports": [port] });
     let named = create(&admin, "a", spec(json!({ "port": 80, "nodePort": 30001 }))).await.unwrap();
@@ -90,7 +90,7 @@ async fn node_ports_are_given_named_and_let_go() {
         { "name": "t", "port": 53, "protocol": "TCP" }, { "name": "u", "port": 53, "protocol": "UDP" }] });
     let both = create(&admin, "b", both).await.unwrap();
     let ports: Vec<&Value> = both["spec"]["ports"].as_array().unwrap().iter().map(|port| &port["nodePort"]).collect();
-    assert_eq!(ports[0], ports[1], "one number is one node port");
+    assert_eq!(ports[0], ports[1], "ports with the same number share a node port");
     let balancer = json!({ "type": "LoadBalancer", "externalTrafficPolicy": "Local", "allocateLoadBalancerNodePorts": false,
         "ports": [{ "port": 80 }] });
     let balancer = create(&admin, "c", balancer).await.unwrap();
@@ -104,7 +104,7 @@ async fn node_ports_are_given_named_and_let_go() {
 }
 
 #[tokio::test]
-async fn dual_stack_follows_the_ranges() {
+async fn dual_stack_depends_on_configured_ranges() {
     let (_server, admin) = ranges(&["10.0.0.0/24", "fd00::/112"]).await;
     let spec = json!({ "ports": [{ "port": 80 }], "ipFamilyPolicy": "RequireDualStack", "ipFamilies": ["IPv6"] });
     let made = create(&admin, "a", spec).await.unwrap();
@@ -120,7 +120,7 @@ async fn dual_stack_follows_the_ranges() {
 }
 
 #[tokio::test]
-async fn many_at_once_never_share_an_address() {
+async fn concurrent_creates_get_distinct_addresses() {
     let (_server, admin) = ranges(&["10.0.0.0/27"]).await;
     let names: Vec<String> = (0..30).map(|n| format!("s{n}")).collect();
     let all = names.iter().map(|name| create(&admin, name, json!({ "ports": [{ "port": 80 }] })));

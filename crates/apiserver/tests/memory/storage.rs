@@ -1,4 +1,4 @@
-//! Claims, volumes and classes over memory, through the in-process client: what the cluster adds, what it refuses.
+//! Admission of claims, volumes and storage classes.
 
 use api::{
     kinds::{
@@ -35,7 +35,7 @@ fn claim(name: &str, class: Value) -> Value {
     claim
 }
 
-/// As its controller leaves it.
+/// Binds a claim as its controller would.
 async fn bind(admin: &Client, mut claim: Value) -> Value {
     claim["spec"]["volumeName"] = "v".into();
     let mut claim = admin.update(CLAIM, "", &claim).await.unwrap();
@@ -44,7 +44,7 @@ async fn bind(admin: &Client, mut claim: Value) -> Value {
 }
 
 #[tokio::test]
-async fn a_claim_that_names_no_class_is_of_the_default_one() {
+async fn claim_without_class_gets_default() {
     let (_server, admin) = cluster().await;
     assert_eq!(
         admin.create(CLAIM, "default", &claim("first", Value::Null)).await.unwrap()["spec"]["storageClassName"],
@@ -69,13 +69,13 @@ async fn a_claim_that_names_no_class_is_of_the_default_one() {
 }
 
 #[tokio::test]
-async fn what_may_be_in_use_is_held_from_the_beginning() {
+async fn adds_protection_finalizers_on_create() {
     let (_server, admin) = cluster().await;
     let made = admin.create(CLAIM, "default", &claim("c", Value::Null)).await.unwrap();
     assert_eq!(meta::finalizers(&made).collect::<Vec<_>>(), ["kubernetes.io/pvc-protection"]);
     assert_eq!(made["status"], json!({ "phase": "Pending" }));
     let owned = made["metadata"]["managedFields"].to_string();
-    assert!(!owned.contains("pvc-protection"), "the cluster's own finalizer is nobody's: {owned}");
+    assert!(!owned.contains("pvc-protection"), "the protection finalizer has no manager: {owned}");
     let mut volume = json!({
         "metadata": { "name": "v", "finalizers": ["example.com/a"] },
         "spec": { "capacity": { "storage": "1Gi" }, "accessModes": ["ReadWriteOnce"], "hostPath": { "path": "/d" } },
@@ -94,7 +94,7 @@ async fn what_may_be_in_use_is_held_from_the_beginning() {
 }
 
 #[tokio::test]
-async fn a_bound_claim_grows_where_its_class_lets_it() {
+async fn bound_claim_expands_if_class_allows() {
     let (_server, admin) = cluster().await;
     class(&admin, "fixed", false, false).await;
     class(&admin, "growing", false, true).await;
@@ -113,7 +113,7 @@ async fn a_bound_claim_grows_where_its_class_lets_it() {
 }
 
 #[tokio::test]
-async fn claims_keep_to_ranges() {
+async fn claims_respect_limit_ranges() {
     let (_server, admin) = cluster().await;
     class(&admin, "growing", false, true).await;
     let item = json!({ "type": "PersistentVolumeClaim", "min": { "storage": "1Gi" }, "max": { "storage": "2Gi" } });
@@ -132,7 +132,7 @@ async fn claims_keep_to_ranges() {
 }
 
 #[tokio::test]
-async fn no_number_of_claims_at_once_gets_past_a_quota() {
+async fn concurrent_claims_cannot_exceed_quota() {
     const OF_CLASS: &str = "growing.storageclass.storage.k8s.io/requests.storage";
     let (_server, admin) = cluster().await;
     class(&admin, "growing", true, true).await;

@@ -25,7 +25,7 @@ fn seconds(pod: &Value) -> i64 {
 }
 
 #[tokio::test]
-async fn only_pods_that_can_be_replaced_elsewhere_are_evicted_early() {
+async fn only_replaceable_pods_are_evicted_early() {
     const SET: &str = "apps/v1/ReplicaSet";
     let (_server, admin) = cluster().await;
     let on_node = json!({ "nodeSelectorTerms": [{ "matchExpressions": [{ "key": "kubernetes.io/hostname", "operator": "In", "values": ["n"] }] }] });
@@ -63,7 +63,7 @@ async fn only_pods_that_can_be_replaced_elsewhere_are_evicted_early() {
 }
 
 #[tokio::test]
-async fn the_durations_are_settings_and_an_update_keeps_them() {
+async fn durations_are_configurable_and_survive_updates() {
     let config =
         Config { unreachable_toleration_seconds: 900, replaceable_toleration_seconds: 45, ..Config::default() };
     let (_server, admin) = cluster_on(&MemoryStorage::new(State::default()), config).await;

@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::cluster::cluster;
 
 #[tokio::test(start_paused = true)]
-async fn the_closing_bookmark_is_at_the_newest_revision() {
+async fn closing_bookmark_has_latest_revision() {
     let (_server, admin) = cluster().await;
     let query = [("allowWatchBookmarks", "true"), ("timeoutSeconds", "5")];
     let mut feed = admin.watch(&SECRET, "default", &query).await.unwrap();

@@ -1,4 +1,4 @@
-//! Workloads over memory, through the in-process client: generations, statuses, and their part `scale`.
+//! Workload generations, statuses and the `scale` subresource.
 
 use api::kinds::{deployment::DEPLOYMENT, replica_set::REPLICA_SET};
 use apiserver::client::PatchType;
@@ -14,7 +14,7 @@ fn workload(replicas: i64) -> Value {
 }
 
 #[tokio::test]
-async fn a_scale_is_read_and_written_like_an_object() {
+async fn reads_and_writes_scale() {
     let (_server, admin) = cluster().await;
     for kind in [&DEPLOYMENT, &REPLICA_SET] {
         let made = admin.create(kind, "default", &workload(2)).await.unwrap();
@@ -40,7 +40,7 @@ async fn a_scale_is_read_and_written_like_an_object() {
 }
 
 #[tokio::test]
-async fn a_status_is_no_new_generation_and_carries_annotations() {
+async fn status_update_keeps_generation_and_sets_annotations() {
     let (_server, admin) = cluster().await;
     let mut object = admin.create(&DEPLOYMENT, "default", &workload(2)).await.unwrap();
     object["spec"]["replicas"] = 9.into();

@@ -1,19 +1,19 @@
-//! Roles of controllers: `system:controller:<name>`, each bound to the ServiceAccount of that name in kube-system.
+//! The controller roles, `system:controller:<name>`. Each is bound to the ServiceAccount of that name in kube-system.
 
 use super::{CERTIFICATES, EVENTS, READ, RuleRow, named, on};
 
-/// Start of the roles' names.
+/// The name prefix of controller roles.
 pub const PREFIX: &str = "system:controller:";
 
-/// Controllers by the name of their ServiceAccount, and what each may do.
+/// Each controller's ServiceAccount name and permissions.
 pub const CONTROLLERS: &[(&str, &[RuleRow])] = &[
     (
-        // Of this project: has authorities give certificates to Ingresses and Gateways.
+        // Mesh-specific: obtains ACME certificates for Ingresses and Gateways.
         "acme-controller",
         &[on("create,update", "", "secrets"), EVENTS],
     ),
     (
-        // Upstream's API server does this itself.
+        // Upstream runs this inside the API server.
         "api-registration-controller",
         &[
             on("get,list,watch", "apiextensions.k8s.io", "customresourcedefinitions"),
@@ -43,7 +43,7 @@ pub const CONTROLLERS: &[(&str, &[RuleRow])] = &[
     ),
     ("clusterrole-aggregation-controller", &[on("escalate,get,list,patch,update,watch", RBAC, "clusterroles")]),
     (
-        // Of this project: keeps default/kubernetes and kube-system/kube-dns.
+        // Mesh-specific: maintains default/kubernetes and kube-system/kube-dns.
         "cluster-services-controller",
         &[
             on("create,get,list,patch,watch", "", "services"),
@@ -144,7 +144,8 @@ pub const CONTROLLERS: &[(&str, &[RuleRow])] = &[
         ],
     ),
     (
-        // Not of this project's controllers: for a controller manager of the user's own, as `route-controller` is for a cloud's.
+        // Not a Mesh controller. The role exists for an external controller manager, as `route-controller` does for a
+        // cloud provider's.
         "expand-controller",
         &[
             on("get,list,patch,update,watch", "", "persistentvolumes"),
@@ -168,7 +169,7 @@ pub const CONTROLLERS: &[(&str, &[RuleRow])] = &[
         ],
     ),
     (
-        // Of this project: judges Gateways and their routes, once their kinds are there.
+        // Mesh-specific: reconciles Gateways and their routes once their CRDs are installed.
         "gateway-controller",
         &[
             on(READ, "gateway.networking.k8s.io", "*"),
@@ -181,7 +182,7 @@ pub const CONTROLLERS: &[(&str, &[RuleRow])] = &[
         ],
     ),
     (
-        // Of this project: tells where Ingresses of its class are reached.
+        // Mesh-specific: publishes the addresses of the Ingresses in its class.
         "ingress-controller",
         &[
             on(READ, "networking.k8s.io", "ingresses,ingressclasses"),
@@ -279,7 +280,7 @@ pub const CONTROLLERS: &[(&str, &[RuleRow])] = &[
     ("route-controller", &[on("list,watch", "", "nodes"), on("patch", "", "nodes/status"), EVENTS]),
     ("service-account-controller", &[on("create", "", "serviceaccounts"), EVENTS]),
     (
-        // Upstream's acts as the whole controller manager.
+        // Upstream runs this with the controller manager's own identity.
         "service-account-token-controller",
         &[
             on("delete,get,list,update,watch", "", "secrets"),
@@ -334,6 +335,6 @@ pub const CONTROLLERS: &[(&str, &[RuleRow])] = &[
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 
-/// Signers of Kubernetes itself.
+/// The built-in Kubernetes signers.
 const SIGNERS: &str = "kubernetes.io/kube-apiserver-client,kubernetes.io/kube-apiserver-client-kubelet,\
     kubernetes.io/kubelet-serving,kubernetes.io/legacy-unknown";

@@ -1,5 +1,5 @@
-//! Rows to objects, and the difference between them and what is there. Main function: [`missing`].
-//! What an administrator added stays; what is missing comes back, unless the object says `autoupdate: "false"`.
+//! Renders the default roles and bindings as objects, and reconciles them with the existing ones. An administrator's
+//! additions are kept. Missing parts are restored unless the object has `autoupdate: "false"`.
 
 use api::{
     kinds::read::{child, items},
@@ -20,18 +20,18 @@ const API_VERSION: &str = "rbac.authorization.k8s.io/v1";
 /// Namespace of the controllers' ServiceAccounts.
 const SYSTEM_NAMESPACE: &str = "kube-system";
 
-/// What to do about one object.
+/// A change that restores one default object.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
-    /// It is not there.
+    /// Create the missing object.
     Create(Value),
-    /// It lacks something; this is the whole new object.
+    /// Update an incomplete object to this value.
     Update(Value),
-    /// Its role is another, and that cannot be changed: delete it, then create this.
+    /// Delete the binding and create this one, because its `roleRef` differs and is immutable.
     Replace(Value),
 }
 
-/// All default roles and bindings, roles first.
+/// Returns all default roles and bindings, roles first.
 #[must_use]
 pub fn desired() -> Vec<Value> {
     let rows = USER_ROLES.iter().chain(SYSTEM_ROLES).chain(NAMESPACED_ROLES);
@@ -43,7 +43,7 @@ pub fn desired() -> Vec<Value> {
     objects
 }
 
-/// What to do so that the defaults are there. `existing` finds an object by kind, namespace and name.
+/// Returns the changes that restore the defaults. `existing` looks up an object by kind, namespace and name.
 #[must_use]
 pub fn missing<'a>(existing: impl Fn(&str, &str, &str) -> Option<&'a Value>) -> Vec<Change> {
     let change = |wanted: Value| match existing(meta::kind(&wanted), meta::namespace(&wanted), meta::name(&wanted)) {
@@ -80,7 +80,7 @@ fn add_entries(object: &mut Value, map: &str, wanted: &Value) {
     }
 }
 
-/// Adds the rules of which some part is not covered yet.
+/// Adds the rules that the role does not fully cover.
 fn add_rules(object: &mut Value, wanted: &Value) {
     let held = Rule::of_role(object);
     let covered = |rule: &Rule| rule.atoms().iter().all(|atom| held.iter().any(|own| own.covers(atom)));
@@ -97,7 +97,7 @@ fn add_items(object: &mut Value, list: &str, wanted: &[Value]) {
 }
 
 fn fill_aggregated(objects: &mut [Value]) {
-    // Each level of aggregation takes a round: view, edit, admin.
+    // One round per aggregation level: view, edit, admin.
     for _ in 0..3 {
         let all = objects.to_vec();
         let all: Vec<&Value> = all.iter().collect();
@@ -138,7 +138,7 @@ fn rule(row: &RuleRow) -> Value {
     rule.to_value()
 }
 
-/// The words of a row's list, sorted as upstream has them.
+/// Splits a comma-separated list and sorts it, as upstream does.
 pub(crate) fn words(list: &str) -> Vec<String> {
     let mut words: Vec<String> = list.split(',').map(str::to_owned).collect();
     words.sort_unstable();

@@ -1,9 +1,9 @@
-//! Roles of the system's own parts, roles in namespaces, and the bindings of all but the controllers' roles.
+//! The roles of system components, the namespaced roles, and all bindings except those of controllers.
 
 use super::{BindingRow, CERTIFICATES, EVENTS, READ, RoleRow, RuleRow, named, on, role, urls};
 use crate::user::{AUTHENTICATED, MASTERS, UNAUTHENTICATED};
 
-/// What any kubelet may do; what depends on the pods it runs is the node authorizer's to say.
+/// The permissions of every kubelet. The node authorizer adds those that depend on the node's pods.
 pub const NODE_RULES: &[RuleRow] = &[
     on("create", "authentication.k8s.io", "tokenreviews"),
     on("create", "authorization.k8s.io", "subjectaccessreviews,localsubjectaccessreviews"),
@@ -29,7 +29,7 @@ pub const NODE_RULES: &[RuleRow] = &[
     on(READ, "node.k8s.io", "runtimeclasses"),
 ];
 
-/// Roles of the system's own parts.
+/// The roles of system components.
 pub const SYSTEM_ROLES: &[RoleRow] = &[
     role(
         "system:discovery",
@@ -39,7 +39,8 @@ pub const SYSTEM_ROLES: &[RoleRow] = &[
         "system:monitoring",
         &[urls("get", "/healthz,/healthz/*,/livez,/livez/*,/metrics,/metrics/slis,/readyz,/readyz/*")],
     ),
-    // Upstream has it in the role before. Rules of roles that were released stay as they are: what is more comes by a role of its own.
+    // Upstream has this rule in the previous role. Released roles never change their rules here, so additions get a new
+    // role.
     role("system:monitoring:nodes", &[on("get", "", "nodes/metrics")]),
     role(
         "system:basic-user",
@@ -85,7 +86,7 @@ pub const SYSTEM_ROLES: &[RoleRow] = &[
             on("list,watch", "networking.k8s.io", "servicecidrs"),
         ],
     ),
-    // Only to follow: what is followed, nodes are shown in part.
+    // Watch only, because nodes receive only part of each watched object.
     role(
         "system:network-policy",
         &[on("watch", "", "pods,namespaces"), on("watch", "networking.k8s.io", "networkpolicies")],
@@ -154,9 +155,9 @@ pub const SYSTEM_ROLES: &[RoleRow] = &[
             on("patch,update", "resource.k8s.io", "resourceclaims,resourceclaims/status"),
         ],
     ),
-    // Claims for pods that ask for devices as they do for processors.
+    // Creates claims for pods that request devices as extended resources.
     role("system:kube-scheduler:devices", &[on("create,delete", "resource.k8s.io", "resourceclaims")]),
-    // Second schedulers are bound to it, beside the one above.
+    // Additional schedulers are bound to this role as well as to the one above.
     role(
         "system:volume-scheduler",
         &[
@@ -187,7 +188,7 @@ pub const SYSTEM_ROLES: &[RoleRow] = &[
     ),
 ];
 
-/// Roles in namespaces.
+/// The namespaced roles.
 pub const NAMESPACED_ROLES: &[RoleRow] = &[
     RoleRow {
         namespace: "kube-system",
@@ -215,7 +216,7 @@ pub const NAMESPACED_ROLES: &[RoleRow] = &[
 const CONTROLLER_MANAGER: (&str, &str) = ("User", "system:kube-controller-manager");
 const SCHEDULER: (&str, &str) = ("User", "system:kube-scheduler");
 
-/// Bindings of all but the controllers' roles.
+/// All bindings except those of controllers.
 pub const BINDINGS: &[BindingRow] = &[
     cluster("cluster-admin", &[("Group", MASTERS)]),
     cluster("system:monitoring", &[("Group", "system:monitoring")]),
@@ -231,7 +232,7 @@ pub const BINDINGS: &[BindingRow] = &[
     cluster("system:kube-scheduler:devices", &[SCHEDULER]),
     cluster("system:volume-scheduler", &[SCHEDULER]),
     cluster("system:service-account-issuer-discovery", &[("Group", "system:serviceaccounts")]),
-    // Kubelets pass by the node authorizer; the binding is there, empty, because upstream has it.
+    // Kubelets use the node authorizer. This empty binding exists because upstream has it.
     cluster("system:node", &[]),
     BindingRow {
         namespace: "kube-system",

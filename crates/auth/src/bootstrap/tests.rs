@@ -1,4 +1,4 @@
-//! The defaults grant what they should, and repair themselves.
+//! Tests of the default roles and their reconciliation.
 
 use std::collections::HashSet;
 
@@ -26,7 +26,7 @@ fn check(user: &User, method: &str, path: &str, expect: bool) {
 }
 
 #[test]
-fn default_roles_grant_what_they_should() {
+fn default_roles_grant_expected_permissions() {
     let (ann, anybody) = (User::new("ann", &[AUTHENTICATED]), User::new("x", &[AUTHENTICATED]));
     check(&anybody, "GET", "/apis/apps/v1", true);
     check(&anybody, "GET", "/openapi/v3", true);
@@ -57,7 +57,7 @@ fn names_are_unique_and_objects_valid() {
     for object in &objects {
         let name = (meta::kind(object), meta::namespace(object), meta::name(object));
         assert!(seen.insert(name), "{name:?}");
-        let kind = api::kinds::by_kind("rbac.authorization.k8s.io", "v1", name.0).expect("a kind we serve");
+        let kind = api::kinds::by_kind("rbac.authorization.k8s.io", "v1", name.0).expect("a served kind");
         let mut errors = api::field::Errors::new();
         (kind.hooks.validate)(object, &mut errors);
         assert!(errors.is_empty(), "{name:?}: {errors}");
@@ -65,7 +65,7 @@ fn names_are_unique_and_objects_valid() {
 }
 
 #[test]
-fn what_is_missing_comes_back_and_what_was_added_stays() {
+fn reconciliation_restores_defaults_and_keeps_additions() {
     let objects = desired();
     assert_eq!(missing(|kind, namespace, name| find(&objects, kind, namespace, name)), []);
     assert_eq!(missing(|_, _, _| None).len(), objects.len());

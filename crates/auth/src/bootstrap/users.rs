@@ -1,8 +1,8 @@
-//! Roles made for people: cluster-admin, admin, edit, view.
+//! The user-facing roles: cluster-admin, admin, edit and view.
 
 use super::{READ, READ_WRITE, RoleRow, WRITE, on, role, urls};
 
-/// Roles for people, and the parts that admin, edit and view are made of.
+/// The user-facing roles, and the roles that aggregate to admin, edit and view.
 pub const USER_ROLES: &[RoleRow] = &[
     role("cluster-admin", &[on("*", "*", "*"), urls("*", "*")]),
     RoleRow { made_of: "admin", ..role("admin", &[]) },

@@ -1,8 +1,8 @@
-//! The ways in which somebody may be allowed to act as another, from the narrowest to the oldest. Main function: [`decide`].
+//! The impersonation modes, from the most constrained to the legacy mode.
 //!
-//! A constrained mode takes two rights: `impersonate-on:<mode>:<verb>` on what is asked for, and `impersonate:<mode>` on whom it
-//! is asked as. The oldest takes `impersonate` on each part of the user, and is good for everything.
-//! Spec: <https://github.com/kubernetes/enhancements/tree/master/keps/sig-auth/5284-constrained-impersonation>.
+//! A constrained mode requires two permissions: `impersonate-on:<mode>:<verb>` on the request, and `impersonate:<mode>`
+//! on the impersonated user. The legacy mode requires `impersonate` on each attribute of the user, and covers every
+//! request. See <https://github.com/kubernetes/enhancements/tree/master/keps/sig-auth/5284-constrained-impersonation>.
 
 use api::names;
 
@@ -12,13 +12,13 @@ use crate::{
     user::{self, ANONYMOUS, AUTHENTICATED, MASTERS, NODE_PREFIX, NODES, SERVICE_ACCOUNTS, UNAUTHENTICATED},
 };
 
-/// API group of users' uids and extras, and in the constrained modes of all that is impersonated.
+/// The API group of UIDs and extras. In the constrained modes, it is the group of everything impersonated.
 const AUTHENTICATION: &str = "authentication.k8s.io";
 
-/// From so many groups or extras on, one question about all of them comes first.
+/// With at least this many groups or extras, a single wildcard check is tried first.
 const MANY: usize = 4;
 
-/// Extra of a ServiceAccount's token: the node that its pod runs on.
+/// The extra in a ServiceAccount token that names its pod's node.
 const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
 
 type Verdict = Result<(), ImpersonationError>;
@@ -26,7 +26,7 @@ type Verdict = Result<(), ImpersonationError>;
 /// A constrained mode.
 struct Mode {
     name: &'static str,
-    /// Whether it is about this user, wanted by that one.
+    /// Whether the mode applies, given the requested user and the requester.
     applies: fn(&User, &User) -> bool,
 }
 
@@ -39,10 +39,10 @@ const CONSTRAINED: [Mode; 4] = [
 
 const ASSOCIATED_NODE: &str = "associated-node";
 
-/// The user that `request` may be made as, though it was made by another.
+/// Returns the user to run `request` as.
 ///
 /// # Errors
-/// What the narrowest mode that applies lacks.
+/// The permission that the most constrained applicable mode lacks.
 pub(super) fn decide(
     wanted: &User,
     request: &Attributes<'_>,
@@ -77,11 +77,11 @@ fn forbidden(asked: &Attributes<'_>, message: String) -> ImpersonationError {
     }
 }
 
-/// One mode, for one who asks.
+/// The permission checks of one mode for one requester.
 struct Way<'a> {
     by: &'a User,
     authorizer: &'a dyn Authorizer,
-    /// `None` for the oldest.
+    /// `None` for the legacy mode.
     mode: Option<&'static Mode>,
     verb: String,
 }
@@ -105,15 +105,15 @@ impl Way<'_> {
         ask(self.authorizer, &Attributes { subresource, ..self.attributes(group, resource, name) })
     }
 
-    /// Where users and groups are.
+    /// Returns the API group of users and groups in this mode.
     fn group(&self) -> &'static str {
         if self.mode.is_some() { AUTHENTICATION } else { "" }
     }
 
-    /// May he take this name? Tells the groups that go with it.
+    /// Authorizes the user name, and returns the groups that go with it.
     fn name(&self, wanted: &User) -> Result<Vec<String>, ImpersonationError> {
         if let (Some(mode), Some(node)) = (self.mode, node(&wanted.name)) {
-            // Who may act as the node that he runs on may do so wherever he runs.
+            // Permission to impersonate the associated node does not depend on the node's name.
             let name = if mode.name == ASSOCIATED_NODE { "*" } else { node };
             self.may(AUTHENTICATION, "nodes", "", name)?;
             return Ok(vec![NODES.to_owned()]);
@@ -163,7 +163,7 @@ impl Way<'_> {
     }
 }
 
-/// Adds the group of those who are known, or are not.
+/// Adds the authenticated or unauthenticated group.
 fn belonging(mut user: User) -> User {
     let group = if user.name == ANONYMOUS { UNAUTHENTICATED } else { AUTHENTICATED };
     if !user.is_in(group) && !user.is_in(UNAUTHENTICATED) {
@@ -172,7 +172,7 @@ fn belonging(mut user: User) -> User {
     user
 }
 
-/// Why no constrained mode takes an extra like this.
+/// Returns the reason that constrained modes reject this extra, if any.
 fn unusual(key: &str, value: &str) -> Option<String> {
     let invalid = |part: &str, why: &str| {
         format!(
@@ -204,12 +204,12 @@ fn only_named(user: &User) -> bool {
     user.uid.is_empty() && user.groups.is_empty() && user.extra.is_empty()
 }
 
-/// The node whose kubelet has this name.
+/// Returns the node name in a kubelet's user name.
 fn node(name: &str) -> Option<&str> {
     name.strip_prefix(NODE_PREFIX).filter(|node| names::dns1123_subdomain(node).is_empty())
 }
 
-/// Namespace and name of the ServiceAccount that has this name.
+/// Returns the namespace and name in a ServiceAccount's user name.
 fn account(name: &str) -> Option<(&str, &str)> {
     let valid = |(namespace, name): &(&str, &str)| {
         names::dns1123_label(namespace).is_empty() && names::dns1123_subdomain(name).is_empty()
@@ -217,7 +217,7 @@ fn account(name: &str) -> Option<(&str, &str)> {
     user::split_service_account(name).filter(valid)
 }
 
-/// Whether a user is a ServiceAccount whose pod runs on this node.
+/// Returns whether the user is a ServiceAccount whose pod runs on `node`.
 fn runs_on(user: &User, node: Option<&str>) -> bool {
     let on = user.extra.get(NODE_NAME).map(Vec::as_slice);
     account(&user.name).is_some() && matches!((on, node), (Some([on]), Some(node)) if on == node)

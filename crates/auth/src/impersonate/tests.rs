@@ -1,4 +1,4 @@
-//! Who may act as whom, for what, as tables.
+//! Table tests of impersonation.
 
 use serde_json::json;
 
@@ -8,7 +8,7 @@ use crate::{
     user::{MASTERS, NODES},
 };
 
-/// Users by what they may do: `old` everything in the old way, `on` read pods as whoever he may be.
+/// `old` has legacy impersonation permissions. `on` may list pods under constrained impersonation.
 fn index() -> RbacIndex {
     let mut index = RbacIndex::new();
     let mut grant = |user: &str, rules: serde_json::Value| {
@@ -43,7 +43,7 @@ fn index() -> RbacIndex {
     index
 }
 
-/// `line` is `<verb> <resource> as <user> +<group>...`; expects the user and his groups, or why not.
+/// `line` is `<verb> <resource> as <user> +<group>...`. Expects the user and its groups, or the error.
 fn check(by: &User, line: &str, expect: Result<&str, &str>) {
     let words: Vec<&str> = line.split(' ').collect();
     let [verb, resource, "as", name, groups @ ..] = words.as_slice() else { panic!("{line}") };
@@ -57,7 +57,7 @@ fn check(by: &User, line: &str, expect: Result<&str, &str>) {
 }
 
 #[test]
-fn who_may_impersonate_may_do_so_for_everything() {
+fn legacy_impersonation_covers_every_request() {
     let old = User::new("old", &[]);
     check(&old, "list pods as bob", Ok("bob system:authenticated"));
     check(&old, "list pods as bob +devs +system:masters", Ok("bob devs system:masters system:authenticated"));
@@ -70,7 +70,7 @@ fn who_may_impersonate_may_do_so_for_everything() {
 }
 
 #[test]
-fn who_is_constrained_does_only_what_he_may_as_whom_he_may() {
+fn constrained_impersonation_limits_request_and_user() {
     let on = User::new("on", &[]);
     let lacks = |verb: &str, resource: &str, group: &str| {
         format!(r#"User "on" cannot {verb} resource "{resource}" in API group "{group}" at the cluster scope"#)
@@ -90,7 +90,7 @@ fn who_is_constrained_does_only_what_he_may_as_whom_he_may() {
 }
 
 #[test]
-fn an_agent_acts_as_the_node_it_runs_on_and_as_no_other() {
+fn agent_impersonates_only_its_own_node() {
     let mut agent = User::service_account("a", "agent", "u");
     agent.extra.insert("authentication.kubernetes.io/node-name".to_owned(), vec!["n1".to_owned()]);
     check(&agent, "list pods as system:node:n1", Ok(&format!("system:node:n1 {NODES} system:authenticated")));
@@ -99,7 +99,7 @@ fn an_agent_acts_as_the_node_it_runs_on_and_as_no_other() {
 }
 
 #[test]
-fn headers_that_name_nobody_are_refused_and_none_is_dropped() {
+fn rejects_invalid_headers_and_drops_none() {
     let check = |headers: &[(&str, &[u8])], expect: Result<Option<&str>, &str>| {
         let read = Impersonation::from_headers(headers.iter().copied());
         let read = read.map(|asked| asked.map(|asked| asked.0.name)).map_err(|error| error.to_string());
@@ -109,7 +109,7 @@ fn headers_that_name_nobody_are_refused_and_none_is_dropped() {
     check(&[("accept", b"\xff")], Ok(None));
     check(&[("impersonate-user", "jürgen".as_bytes())], Ok(Some("jürgen")));
     check(&[("impersonate-user", b"ann"), ("impersonate-user", b"root")], Ok(Some("ann")));
-    check(&[("impersonate-user", b"\xff")], Err(r#"the value of header "impersonate-user" is no UTF-8 text"#));
+    check(&[("impersonate-user", b"\xff")], Err(r#"the value of header "impersonate-user" is not valid UTF-8"#));
     check(
         &[("impersonate-group", b"g")],
         Err(
@@ -127,7 +127,7 @@ fn headers_that_name_nobody_are_refused_and_none_is_dropped() {
 }
 
 #[test]
-fn a_key_that_is_badly_encoded_is_taken_as_it_is() {
+fn keeps_badly_encoded_key_unchanged() {
     for (key, expect) in [("a%2fb", "a/b"), ("a%2", "a%2"), ("%41%zz", "%41%zz"), ("%ff", "%ff"), ("a", "a")] {
         assert_eq!(unescape(key), expect);
     }

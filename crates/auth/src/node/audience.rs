@@ -1,20 +1,22 @@
-//! For whom a kubelet may ask tokens: those that its pod's volumes name, or the drivers that mount these. Main function: [`unmounted`].
-//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/#noderestriction>
-//! (ServiceAccountNodeAudienceRestriction).
+//! ServiceAccountNodeAudienceRestriction: a kubelet may request tokens only for audiences that its pod's volumes or
+//! their CSI drivers name.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/#noderestriction>.
 
 use api::kinds::read::{items, text};
 use serde_json::Value;
 
 use super::RestrictionError;
 
-/// Verb of the right to ask for tokens for an audience, which is the resource, for a ServiceAccount, which is the name.
+/// The verb of the permission to request tokens for other audiences. The resource is the audience, and the name is the
+/// ServiceAccount.
 pub const REQUEST: &str = "request-serviceaccounts-token-audience";
 
-/// The audience that a TokenRequest names although neither a volume of its pod nor one of these CSIDrivers, which mount them, does: that
-/// takes a right of its own. Empty means the API's own.
+/// Returns the requested audience if neither the pod's volumes nor its CSI `drivers` name it. Such an audience needs a
+/// separate permission. An empty string means the API's own audience.
 ///
 /// # Errors
-/// Where it names several.
+/// Fails if the request has several audiences.
 pub fn unmounted<'a>(request: &'a Value, pod: &Value, drivers: &[Value]) -> Result<Option<&'a str>, RestrictionError> {
     let asked = match items(request, "/spec/audiences") {
         [] => "",
@@ -29,7 +31,7 @@ pub fn unmounted<'a>(request: &'a Value, pod: &Value, drivers: &[Value]) -> Resu
     Ok((!is_named).then_some(asked))
 }
 
-/// Why it is refused to one who lacks the right.
+/// Returns the denial message for a user who lacks that permission.
 #[must_use]
 pub fn refusal(user: &str, audience: &str) -> String {
     format!(
@@ -45,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_gets_tokens_for_whom_its_volumes_name() {
+    fn allows_audiences_named_by_pod_volumes() {
         let token = |audience: Value| json!({ "serviceAccountToken": { "path": "t", "audience": audience } });
         let volume = |sources: &[Value]| json!({ "name": "v", "projected": { "sources": sources } });
         let pod = |volumes: &[Value]| json!({ "spec": { "volumes": volumes } });

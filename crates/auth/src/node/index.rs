@@ -1,5 +1,5 @@
-//! Which node uses what, by the pods bound to it. Main type: [`NodeIndex`]; fed with pods, PersistentVolumes and
-//! VolumeAttachments as they change.
+//! Tracks the objects that each node uses through the pods bound to it. The index is updated as pods, PersistentVolumes
+//! and VolumeAttachments change.
 
 use std::collections::{HashMap, HashSet};
 
@@ -13,32 +13,32 @@ use api::{
 };
 use serde_json::Value;
 
-/// What a pod refers to: resource and name, in its own namespace.
+/// A pod's reference to an object in its namespace: the resource and the name.
 type Use = (&'static str, String);
 
-/// Which node uses which objects. Memory: a few names per pod.
+/// The objects that each node uses. Stores a few names per pod.
 #[derive(Clone, Debug, Default)]
 pub struct NodeIndex {
     pods: HashMap<(String, String), Bound>,
-    /// By node; how many of its pods use an object.
+    /// For each node, the number of its pods that use each object.
     used: HashMap<String, HashMap<(String, Use), usize>>,
     volumes: HashMap<String, Claimed>,
-    /// PersistentVolumes that a Secret opens on nodes, by its namespace and name.
+    /// The PersistentVolumes that need each Secret on nodes, by the Secret's namespace and name.
     opened: HashMap<(String, String), HashSet<String>>,
     /// The node of each VolumeAttachment.
     attachments: HashMap<String, String>,
 }
 
-/// A PersistentVolume that a claim has.
+/// A PersistentVolume that is bound to a claim.
 #[derive(Clone, Debug)]
 struct Claimed {
-    /// Namespace and name of the claim.
+    /// The namespace and name of the claim.
     by: (String, String),
-    /// The same of the Secrets with which nodes open it.
+    /// The namespace and name of each Secret that nodes need to mount it.
     secrets: Vec<(String, String)>,
 }
 
-/// Secrets of a PersistentVolume that nodes need; the others are for the driver's controller.
+/// The Secrets of a PersistentVolume that nodes need. The others are for the driver's controller.
 const VOLUME_SECRETS: &[&str] = &["nodePublishSecretRef", "nodeStageSecretRef", "nodeExpandSecretRef"];
 
 #[derive(Clone, Debug)]
@@ -48,13 +48,13 @@ struct Bound {
 }
 
 impl NodeIndex {
-    /// An empty index: no node uses anything.
+    /// Creates an empty index.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes note of a pod as it is now.
+    /// Adds or updates a pod.
     pub fn put(&mut self, pod: &Value) {
         let (namespace, name) = (meta::namespace(pod), meta::name(pod));
         self.remove(namespace, name);
@@ -62,7 +62,7 @@ impl NodeIndex {
         if node.is_empty() {
             return;
         }
-        // What only mirrors a pod that a node runs by itself leads to nothing.
+        // A mirror pod grants access to no other object.
         let mut uses = if meta::annotation(pod, MIRROR).is_some() { HashSet::new() } else { uses(pod) };
         uses.insert(("pods", name.to_owned()));
         let used = self.used.entry(node.clone()).or_default();
@@ -72,7 +72,7 @@ impl NodeIndex {
         self.pods.insert((namespace.to_owned(), name.to_owned()), Bound { node, uses });
     }
 
-    /// Forgets a pod.
+    /// Removes a pod.
     pub fn remove(&mut self, namespace: &str, name: &str) {
         let Some(bound) = self.pods.remove(&(namespace.to_owned(), name.to_owned())) else { return };
         let Some(used) = self.used.get_mut(&bound.node) else { return };
@@ -90,7 +90,7 @@ impl NodeIndex {
         }
     }
 
-    /// Takes note of a PersistentVolume as it is now.
+    /// Adds or updates a PersistentVolume.
     pub fn put_volume(&mut self, volume: &Value) {
         let at = |pointer: &str| {
             let part = |name: &str| text(volume, &format!("{pointer}/{name}")).to_owned();
@@ -109,7 +109,7 @@ impl NodeIndex {
         self.volumes.insert(name, Claimed { by, secrets });
     }
 
-    /// Forgets a PersistentVolume.
+    /// Removes a PersistentVolume.
     pub fn remove_volume(&mut self, name: &str) {
         let Some(gone) = self.volumes.remove(name) else { return };
         for secret in gone.secrets {
@@ -127,7 +127,7 @@ impl NodeIndex {
         self.attachments.insert(meta::name(attachment).to_owned(), text(attachment, "/spec/nodeName").to_owned());
     }
 
-    /// Forgets a VolumeAttachment.
+    /// Removes a VolumeAttachment.
     pub fn remove_attachment(&mut self, name: &str) {
         self.attachments.remove(name);
     }
@@ -138,14 +138,14 @@ impl NodeIndex {
         self.attachments.get(name).is_some_and(|owner| owner == node)
     }
 
-    /// Whether a Secret opens a volume that a pod on the node refers to.
+    /// Returns whether the Secret is needed to mount a volume that a pod on the node uses.
     #[must_use]
     pub fn opens_volume(&self, node: &str, namespace: &str, name: &str) -> bool {
         let volumes = self.opened.get(&(namespace.to_owned(), name.to_owned()));
         volumes.is_some_and(|volumes| volumes.iter().any(|volume| self.uses_volume(node, volume)))
     }
 
-    /// Whether a pod on the node refers to the claim that this PersistentVolume is for.
+    /// Returns whether a pod on the node references the claim bound to this PersistentVolume.
     #[must_use]
     pub fn uses_volume(&self, node: &str, name: &str) -> bool {
         let claim = self.volumes.get(name);
@@ -154,7 +154,7 @@ impl NodeIndex {
         })
     }
 
-    /// Whether a pod on the node is, or refers to, this object.
+    /// Returns whether the object is a pod on the node, or is referenced by one.
     #[must_use]
     pub fn uses(&self, node: &str, resource: &str, namespace: &str, name: &str) -> bool {
         let Some(resource) = RESOURCES.iter().find(|known| **known == resource) else { return false };
@@ -166,7 +166,7 @@ impl NodeIndex {
 const RESOURCES: &[&str] =
     &["pods", "secrets", "configmaps", "serviceaccounts", "persistentvolumeclaims", "resourceclaims"];
 
-/// Where a volume names an object: pointer and resource.
+/// The object references in a volume: the JSON pointer and the resource.
 const VOLUME_USES: &[(&str, &str)] = &[
     ("/secret/secretName", "secrets"),
     ("/configMap/name", "configmaps"),
@@ -180,13 +180,13 @@ const VOLUME_USES: &[(&str, &str)] = &[
     ("/storageos/secretRef/name", "secrets"),
 ];
 
-/// Whether a pod names a secret anywhere.
+/// Returns whether a pod references any Secret.
 #[must_use]
 pub fn refers_to_secrets(pod: &Value) -> bool {
     uses(pod).iter().any(|(resource, _)| *resource == "secrets")
 }
 
-/// All that a pod refers to.
+/// Returns all objects that a pod references.
 pub(super) fn uses(pod: &Value) -> HashSet<Use> {
     let mut uses = HashSet::new();
     let mut note = |resource: &'static str, name: &str| {

@@ -1,5 +1,6 @@
-//! NodeRestriction: what a kubelet may write, once it may write at all. Main function: [`restrict`].
-//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/#noderestriction>.
+//! The NodeRestriction admission plugin, which limits what an authorized kubelet may write.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/#noderestriction>.
 
 use std::collections::BTreeSet;
 
@@ -16,44 +17,44 @@ use serde_json::Value;
 use super::{LEASE_NAMESPACE, NodeIndex, index::uses};
 use crate::User;
 
-/// What is done to an object.
+/// The operation of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// A new object.
+    /// A create.
     Create,
-    /// A change, by update or patch.
+    /// An update or patch.
     Update,
-    /// Its end.
+    /// A delete.
     Delete,
 }
 
 /// A write, as admission sees it.
 #[derive(Clone, Copy, Debug)]
 pub struct Write<'a> {
-    /// What is done.
+    /// The operation.
     pub operation: Operation,
     /// API group of the resource.
     pub group: &'a str,
-    /// Resource, plural.
+    /// The plural resource name.
     pub resource: &'a str,
-    /// Its part, or empty.
+    /// The subresource, or empty.
     pub subresource: &'a str,
     /// Namespace, or empty.
     pub namespace: &'a str,
     /// Name; may be empty on create.
     pub name: &'a str,
-    /// The object as it shall be, or the body of a subresource; `None` on delete.
+    /// The new object or the body of a subresource. `None` on delete.
     pub new: Option<&'a Value>,
-    /// The object as it is; `None` on create. For `token`, nothing.
+    /// The existing object. `None` on create and for `token`.
     pub old: Option<&'a Value>,
 }
 
-/// Why a kubelet may not write this; a 403 whose text goes after `<resource> "<name>" is forbidden: `.
+/// The reason that a kubelet's write is denied with 403. The text follows `<resource> "<name>" is forbidden: `.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct RestrictionError(pub String);
 
-/// Labels in Kubernetes' own domains that a kubelet sets on its node.
+/// The labels in Kubernetes' domains that a kubelet may set on its node.
 const OWN_LABELS: &[&str] = &[
     "beta.kubernetes.io/arch",
     "beta.kubernetes.io/instance-type",
@@ -70,18 +71,18 @@ const OWN_LABELS: &[&str] = &[
     "topology.kubernetes.io/zone",
 ];
 
-/// Domains, with all below them, whose labels a kubelet sets freely.
+/// The domains, including subdomains, in which a kubelet may set any label.
 const OWN_DOMAINS: &[&str] = &["kubelet.kubernetes.io", "node.kubernetes.io"];
 
-/// Domain of labels that administrators keep from kubelets.
+/// The label domain that is reserved for administrators.
 const RESTRICTED_DOMAIN: &str = "node-restriction.kubernetes.io";
 
 type Verdict = Result<(), RestrictionError>;
 
-/// May this user, if it is a kubelet, write this?
+/// Checks a write if the user is a kubelet.
 ///
 /// # Errors
-/// [`RestrictionError`] with upstream's words.
+/// [`RestrictionError`] with upstream's message.
 pub fn restrict(user: &User, write: &Write<'_>, index: &NodeIndex) -> Verdict {
     let Some(node) = user.node_name() else { return Ok(()) };
     match (write.group, write.resource, write.subresource) {
@@ -106,7 +107,7 @@ fn refuse(why: impl Into<String>) -> Verdict {
     Err(RestrictionError(why.into()))
 }
 
-/// What a node may tell of a claim: how large it is, and how far it is on its way there.
+/// The claim status fields that a node may update: the capacity and the progress of an expansion.
 const OF_CLAIM: &[&str] = &["capacity", "conditions", "allocatedResources", "allocatedResourceStatuses"];
 
 fn claim_status(node: &str, write: &Write<'_>) -> Verdict {

@@ -1,4 +1,4 @@
-//! What kubelets may read and write, as tables.
+//! Table tests of what kubelets may read and write.
 
 use serde_json::{Value, json};
 
@@ -33,7 +33,7 @@ fn check(node: &str, method: &str, path: &str, query: &[(&str, &str)], expect: O
 }
 
 #[test]
-fn a_kubelet_reads_only_what_its_pods_use() {
+fn kubelet_reads_only_what_its_pods_use() {
     let unrelated = Some("no relationship found between node 'n2' and this object");
     for path in ["secrets/vol", "secrets/pull", "secrets/env", "configmaps/ca", "configmaps/from", "pods/p"] {
         check("n1", "GET", &format!("/api/v1/namespaces/a/{path}"), &[], None);
@@ -76,7 +76,7 @@ fn a_kubelet_reads_only_what_its_pods_use() {
 }
 
 #[test]
-fn a_removed_pod_takes_its_uses_along() {
+fn removing_pod_removes_its_references() {
     let mut index = index();
     assert!(index.uses_volume("n1", "pv"));
     index.remove("a", "p");
@@ -95,7 +95,7 @@ fn write(group: &str, path: [&str; 4], operation: Operation, new: Value, old: Va
 }
 
 #[test]
-fn a_kubelet_writes_only_its_own_node() {
+fn kubelet_writes_only_its_own_node() {
     let node = |name: &str, labels: Value| json!({ "metadata": { "name": name, "labels": labels } });
     let path = ["nodes", "", "", "n1"];
     let hostname = json!({ "kubernetes.io/hostname": "n1", "example.com/x": "1" });
@@ -114,7 +114,7 @@ fn a_kubelet_writes_only_its_own_node() {
 }
 
 #[test]
-fn a_kubelet_tells_how_large_volumes_are_and_no_more() {
+fn kubelet_updates_only_expansion_status_of_claims() {
     let claim = |size: &str, phase: &str| json!({ "status": { "capacity": { "storage": size }, "phase": phase } });
     let path = ["persistentvolumeclaims", "status", "a", "data"];
     write("", path, Operation::Update, claim("2Gi", "Bound"), claim("1Gi", "Bound"), None);
@@ -123,7 +123,7 @@ fn a_kubelet_tells_how_large_volumes_are_and_no_more() {
 }
 
 #[test]
-fn a_kubelet_writes_only_for_its_own_pods() {
+fn kubelet_writes_only_for_its_own_pods() {
     let on = |node: &str| json!({ "metadata": { "name": "p" }, "spec": { "nodeName": node } });
     let status = ["pods", "status", "a", "p"];
     write("", status, Operation::Update, on("n1"), on("n1"), None);

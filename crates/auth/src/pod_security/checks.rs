@@ -1,7 +1,7 @@
-//! The table of checks, and how a level is made of them. Main function: [`evaluate`]. A check is a file and a row.
+//! The table of pod security checks, and the checks that make up each level. Each check has its own file.
 //!
-//! A check sees a pod, or a template, which has the same fields. It may become laxer or stricter with a version of Kubernetes; who
-//! names an older one in a label is judged as then.
+//! A check takes a pod or a pod template. It can change between Kubernetes versions, and a namespace that pins an older
+//! version gets the older behavior.
 
 mod allow_privilege_escalation;
 mod app_armor_profile;
@@ -27,29 +27,29 @@ use serde_json::Value;
 
 use super::{Level, LevelVersion, Version};
 
-/// One check.
+/// A pod security check.
 struct Check {
-    /// Unique; messages are in its order.
+    /// A unique ID. Violations are reported in ID order.
     id: &'static str,
-    /// How it is done from which minor version of Kubernetes on, ascending.
+    /// The implementation for each Kubernetes minor version at which it changed, in ascending order.
     since: &'static [(u32, Test)],
-    /// The check of the level below that it stands for, once it is done itself.
+    /// The ID of the baseline check that this one overrides, in versions where this one applies.
     instead_of: &'static str,
 }
 
-/// Looks at a pod or a template.
+/// Checks a pod or a pod template.
 type Test = fn(&Value) -> Option<Violation>;
 
-/// What a pod does although its level does not have it.
+/// A violation of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// In a word or two.
+    /// A short description.
     pub reason: &'static str,
-    /// Where, and what to do.
+    /// The offending fields and the fix.
     pub detail: String,
 }
 
-/// What `baseline` asks for.
+/// The checks of `baseline`.
 const BASELINE: [&Check; 12] = [
     &app_armor_profile::CHECK,
     &capabilities::CHECK,
@@ -65,7 +65,7 @@ const BASELINE: [&Check; 12] = [
     &windows_host_process::CHECK,
 ];
 
-/// What `restricted` asks for beside.
+/// The additional checks of `restricted`.
 const RESTRICTED: [&Check; 7] = [
     &allow_privilege_escalation::CHECK,
     &capabilities_dropped::CHECK,
@@ -77,13 +77,13 @@ const RESTRICTED: [&Check; 7] = [
 ];
 
 impl Check {
-    /// How it is done as of a version, if at all.
+    /// Returns the implementation for a minor version, if the check exists in it.
     fn test(&self, minor: u32) -> Option<Test> {
         self.since.iter().rev().find(|(since, _)| *since <= minor).map(|(_, test)| *test)
     }
 }
 
-/// All that a pod does although this level does not have it.
+/// Returns all of a pod's violations of a level.
 #[must_use]
 pub fn evaluate(of: LevelVersion, pod: &Value) -> Vec<Violation> {
     let minor = match of.version {
@@ -97,14 +97,14 @@ pub fn evaluate(of: LevelVersion, pod: &Value) -> Vec<Violation> {
     checks.filter_map(|check| check.test(minor)?(pod)).collect()
 }
 
-/// In short, for many pods; `None` where all is well.
+/// Returns the short descriptions, or `None` if there are no violations.
 #[must_use]
 pub fn reasons(violations: &[Violation]) -> Option<String> {
     let all: Vec<&str> = violations.iter().map(|one| one.reason).collect();
     (!all.is_empty()).then(|| all.join(", "))
 }
 
-/// With all that one needs to mend a pod; `None` where all is well.
+/// Returns the descriptions with the details needed to fix the pod, or `None` if there are no violations.
 #[must_use]
 pub fn detail(violations: &[Violation]) -> Option<String> {
     let all: Vec<String> = violations.iter().map(|one| format!("{} ({})", one.reason, one.detail)).collect();

@@ -1,4 +1,4 @@
-//! Which pods that are there break a level that becomes stricter: their owner is warned, not they refused. Main type: [`Existing`].
+//! Finds the existing pods that violate a newly enforced level. They produce warnings and keep running.
 
 use std::collections::BTreeMap;
 
@@ -7,28 +7,28 @@ use serde_json::Value;
 
 use super::{Exemptions, LevelVersion, checks};
 
-/// Most pods of a namespace that are looked at: upstream's number.
+/// Maximum number of pods to check in a namespace, as upstream.
 pub const PODS_MAX: usize = 3000;
 
-/// Looks at the pods of a namespace, one after the other.
+/// Collects the violations of a namespace's existing pods.
 #[derive(Clone, Debug)]
 pub struct Existing<'a> {
     level: LevelVersion,
     exemptions: &'a Exemptions,
     seen: usize,
     exempt: usize,
-    /// What is broken: by how many, and the first of their names.
+    /// For each violation, the number of pods and the alphabetically first name.
     broken: BTreeMap<String, (usize, String)>,
 }
 
 impl<'a> Existing<'a> {
-    /// None was looked at yet.
+    /// Creates an empty collector.
     #[must_use]
     pub fn new(level: LevelVersion, exemptions: &'a Exemptions) -> Self {
         Self { level, exemptions, seen: 0, exempt: 0, broken: BTreeMap::new() }
     }
 
-    /// Looks at one.
+    /// Checks one pod.
     pub fn look(&mut self, pod: &Value) {
         self.seen += 1;
         if self.exemptions.has_class(text(pod, "/spec/runtimeClassName")) {
@@ -44,7 +44,7 @@ impl<'a> Existing<'a> {
         }
     }
 
-    /// What to tell, where the namespace has `total` pods.
+    /// Returns the warnings. `total` is the number of pods in the namespace.
     #[must_use]
     pub fn warnings(self, namespace: &str, total: usize) -> Vec<String> {
         let mut warnings = Vec::new();

@@ -1,21 +1,23 @@
-//! The labels of a namespace that say what pods may be there. Main function: [`policy`].
-//! Spec: <https://kubernetes.io/docs/concepts/security/pod-security-admission/#pod-security-admission-labels-for-namespaces>.
+//! Parses the pod security labels of a namespace.
+//!
+//! See
+//! <https://kubernetes.io/docs/concepts/security/pod-security-admission/#pod-security-admission-labels-for-namespaces>.
 
 use api::field::{Errors, Path};
 
 use super::{Level, Policy, Version};
 
-/// What all these labels begin with.
+/// The prefix of all pod security labels.
 pub const PREFIX: &str = "pod-security.kubernetes.io/";
 
-/// What levels there are, for who names another.
+/// The error for an invalid level.
 const LEVELS: &str = "must be one of privileged, baseline, restricted";
 
-/// How versions are written, for who writes another.
+/// The error for an invalid version.
 pub(super) const VERSIONS: &str = r#"must be "latest" or "v1.x""#;
 
-/// The policy that these labels state, over the cluster's own. There is always one: a level to enforce that nobody understands is
-/// the strictest, one to tell of is none.
+/// Returns the policy of these labels, falling back to `defaults`. An invalid enforce level counts as `restricted`, and
+/// an invalid audit or warn level as `privileged`.
 pub fn policy<'a>(label: impl Fn(&str) -> Option<&'a str>, defaults: Policy, errors: &mut Errors) -> Policy {
     let mut policy = defaults;
     let known = errors.0.len();
@@ -30,7 +32,7 @@ pub fn policy<'a>(label: impl Fn(&str) -> Option<&'a str>, defaults: Policy, err
     policy.warn.level = warn.map_or(policy.warn.level, Option::unwrap_or_default);
     let warn_version = version(&label, "warn-version", errors);
     policy.warn.version = warn_version.unwrap_or(policy.warn.version);
-    // Who makes a namespace stricter is warned of workloads whose pods will be refused.
+    // Default `warn` to the enforced level, so that workloads whose pods will be rejected get a warning.
     if warn.is_none() && enforce.is_some() && is_clear && policy.enforce.level > policy.warn.level {
         policy.warn.level = policy.enforce.level;
         policy.warn.version = warn_version.unwrap_or(policy.enforce.version);
@@ -38,7 +40,7 @@ pub fn policy<'a>(label: impl Fn(&str) -> Option<&'a str>, defaults: Policy, err
     policy
 }
 
-/// `None` where there is no such label, `Some(None)` where nobody understands it.
+/// Returns `None` if the label is absent, and `Some(None)` if it is invalid.
 fn level<'a>(label: impl Fn(&str) -> Option<&'a str>, name: &str, errors: &mut Errors) -> Option<Option<Level>> {
     let text = label(&format!("{PREFIX}{name}"))?;
     let level = Level::of(text);
@@ -48,7 +50,7 @@ fn level<'a>(label: impl Fn(&str) -> Option<&'a str>, name: &str, errors: &mut E
     Some(level)
 }
 
-/// One that nobody understands is the latest.
+/// An invalid version counts as `latest`.
 fn version<'a>(label: impl Fn(&str) -> Option<&'a str>, name: &str, errors: &mut Errors) -> Option<Version> {
     let text = label(&format!("{PREFIX}{name}"))?;
     let version = Version::of(text);

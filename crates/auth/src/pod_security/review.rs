@@ -1,5 +1,4 @@
-//! What admission says of a pod, of a workload whose template makes pods, and of a namespace whose labels change. Main functions:
-//! [`judge`] and [`namespace`].
+//! Pod security admission decisions for pods, workload templates and namespace label changes.
 
 use api::{
     field::Errors,
@@ -9,29 +8,29 @@ use serde_json::Value;
 
 use super::{Level, LevelVersion, Policy, Settings, checks, labels};
 
-/// What is said of a pod or a workload.
+/// The result for a pod or workload.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// Why it is refused; goes after `<resource> "<name>" is forbidden: `.
+    /// The reason for a denial. It follows `<resource> "<name>" is forbidden: `.
     pub refused: Option<String>,
-    /// What its maker is told.
+    /// The warning for the client.
     pub warning: Option<String>,
-    /// What is noted.
+    /// The message for the audit record.
     pub audit: Option<String>,
 }
 
-/// What is said of a namespace.
+/// The result for a namespace.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NamespaceVerdict {
-    /// What is wrong with its labels: it is refused.
+    /// Label errors. If there are any, the write is rejected.
     pub errors: Errors,
-    /// What its maker is told.
+    /// The warning for the client.
     pub warning: Option<String>,
-    /// A stricter level: its maker is told which pods that are there break it.
+    /// The new enforce level, if it is stricter. The client is warned about existing pods that violate it.
     pub stricter: Option<LevelVersion>,
 }
 
-/// Kinds that make pods, by group and plural, and where their template is.
+/// The kinds with a pod template: the group, the plural and the template's location.
 const TEMPLATES: &[(&str, &str, &str)] = &[
     ("", "replicationcontrollers", "/spec/template"),
     ("", "podtemplates", "/template"),
@@ -43,14 +42,14 @@ const TEMPLATES: &[(&str, &str, &str)] = &[
     ("batch", "cronjobs", "/spec/jobTemplate/spec/template"),
 ];
 
-/// The template by which an object of this kind makes pods.
+/// Returns an object's pod template, if its kind has one.
 #[must_use]
 pub fn template<'a>(group: &str, plural: &str, object: &'a Value) -> Option<&'a Value> {
     let (.., pointer) = TEMPLATES.iter().find(|(of, name, _)| (*of, *name) == (group, plural))?;
     object.pointer(pointer)
 }
 
-/// Judges a pod (`enforce`), or the template of a workload, which is never refused.
+/// Evaluates a pod (with `enforce` set) or a workload's template, which is never denied.
 #[must_use]
 pub fn judge(policy: &Policy, pod: &Value, enforce: bool) -> Verdict {
     let broken = |of: LevelVersion| checks::detail(&checks::evaluate(of, pod));
@@ -66,13 +65,13 @@ pub fn judge(policy: &Policy, pod: &Value, enforce: bool) -> Verdict {
     let would = |of: LevelVersion, why: Option<String>| Some(format!("would violate PodSecurity \"{of}\": {}", why?));
     Verdict {
         audit: would(policy.audit, audited),
-        // Who is refused is told why already.
+        // A denial already contains the reason.
         warning: would(policy.warn, warned).filter(|_| enforced.is_none()),
         refused: enforced.map(|why| format!("violates PodSecurity \"{}\": {why}", policy.enforce)),
     }
 }
 
-/// Whether a change of a pod can make it break what it kept: a container that is new, or has another image.
+/// Returns whether a pod update needs evaluation, because it adds a container or changes an image.
 #[must_use]
 pub fn matters(new: &Value, old: &Value) -> bool {
     let changed = |list: &str| {
@@ -88,7 +87,7 @@ pub fn matters(new: &Value, old: &Value) -> bool {
         || items(new, "/spec/ephemeralContainers").iter().any(added)
 }
 
-/// Judges the labels of a namespace: `old` are those it had, if it was there.
+/// Evaluates a namespace's labels. `old` holds the previous labels on update.
 pub fn namespace<'a>(
     settings: &Settings,
     name: &str,
@@ -119,7 +118,7 @@ pub fn namespace<'a>(
     }
 }
 
-/// That nobody heeds the labels of a namespace that is exempt.
+/// Returns the warning that an exempt namespace's labels are ignored.
 fn ignored<'a>(
     name: &str,
     policy: &Policy,

@@ -1,5 +1,6 @@
-//! What an operator may set for the whole cluster, shaped after upstream's `PodSecurityConfiguration`. Main type: [`Settings`].
-//! Spec: <https://kubernetes.io/docs/tasks/configure-pod-container/enforce-standards-admission-controller/>.
+//! Cluster-wide pod security settings, modeled on upstream's `PodSecurityConfiguration`.
+//!
+//! See <https://kubernetes.io/docs/tasks/configure-pod-container/enforce-standards-admission-controller/>.
 
 use std::collections::BTreeSet;
 
@@ -8,63 +9,63 @@ use serde::{Deserialize, Serialize};
 
 use super::{Level, LevelVersion, Policy, Version};
 
-/// What holds where a namespace says nothing, and for whom nothing does.
+/// The default policy and the exemptions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Settings {
-    /// In namespaces without labels.
+    /// The policy for namespaces without labels.
     pub defaults: Defaults,
-    /// Who is not judged.
+    /// Requests that are not evaluated.
     pub exemptions: Exemptions,
 }
 
-/// As the labels of a namespace, without their prefix.
+/// The default policy. The fields match the namespace labels, without their prefix.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Defaults {
-    /// Pods that break it are refused.
+    /// Violating pods are rejected.
     pub enforce: Level,
-    /// As of when.
+    /// The version of the `enforce` level.
     pub enforce_version: Version,
-    /// Whoever breaks it is noted.
+    /// Violations are logged.
     pub audit: Level,
-    /// As of when.
+    /// The version of the `audit` level.
     pub audit_version: Version,
-    /// Whoever breaks it is told.
+    /// Violations produce a warning for the client.
     pub warn: Level,
-    /// As of when.
+    /// The version of the `warn` level.
     pub warn_version: Version,
 }
 
-/// Whose pods may be anything.
+/// The pods that are exempt from all checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct Exemptions {
-    /// Made by these users. Pods of workloads are made by controllers, who had better not be among them.
+    /// Pods created by these users. Do not list controllers, because they create the pods of all workloads.
     pub usernames: Vec<String>,
-    /// Of these runtime classes.
+    /// Pods with these runtime classes.
     pub runtime_classes: Vec<String>,
-    /// In these namespaces.
+    /// Pods in these namespaces.
     pub namespaces: Vec<String>,
 }
 
 impl Settings {
-    /// The first value that cannot work, and what to give instead.
+    /// Returns the first invalid value and how to fix it.
     #[must_use]
     pub fn wrong(&self) -> Option<(String, &'static str)> {
         let Exemptions { usernames, runtime_classes, namespaces } = &self.exemptions;
         let namespace = namespaces.iter().find(|name| !names::dns1123_label(name).is_empty());
         let class = runtime_classes.iter().find(|name| !names::dns1123_subdomain(name).is_empty());
         let found = |name: Option<&String>, remedy| name.map(|name| (format!("{name:?}"), remedy));
-        found(namespace, "exempt namespaces by their names")
-            .or_else(|| found(class, "exempt runtime classes by their names"))
-            .or_else(|| found(usernames.iter().find(|name| name.is_empty()), "exempt users by their names"))
+        found(namespace, "must be a valid namespace name")
+            .or_else(|| found(class, "must be a valid runtime class name"))
+            .or_else(|| found(usernames.iter().find(|name| name.is_empty()), "must be a non-empty user name"))
             .or_else(|| {
-                [usernames, runtime_classes, namespaces].into_iter().find_map(|list| found(twice(list), "name it once"))
+                [usernames, runtime_classes, namespaces].into_iter().find_map(|list| found(twice(list), "must be listed only once"))
             })
     }
 
-    /// The policy of namespaces without labels.
+    /// Returns the policy for namespaces without labels.
     #[must_use]
     pub fn policy(&self) -> Policy {
         let of = |level, version| LevelVersion { level, version };
@@ -78,13 +79,13 @@ impl Settings {
 }
 
 impl Exemptions {
-    /// Whether pods in this namespace, or made by this user, are not judged.
+    /// Returns whether the namespace or the user is exempt.
     #[must_use]
     pub fn has(&self, namespace: &str, user: &str) -> bool {
         self.namespaces.iter().any(|one| one == namespace) || self.usernames.iter().any(|one| one == user)
     }
 
-    /// Whether pods of this runtime class are not judged.
+    /// Returns whether the runtime class is exempt.
     #[must_use]
     pub fn has_class(&self, class: &str) -> bool {
         self.runtime_classes.iter().any(|one| one == class)

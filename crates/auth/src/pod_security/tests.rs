@@ -1,4 +1,4 @@
-//! What labels mean, who is refused and who is told, as tables.
+//! Table tests of labels, denials and warnings.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// `enforce=restricted audit=baseline` as labels.
+/// Parses text such as `enforce=restricted audit=baseline` into labels.
 fn labelled(text: &str) -> BTreeMap<String, String> {
     let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
     pairs.map(|(name, value)| (format!("{}{name}", labels::PREFIX), value.to_owned())).collect()
@@ -27,7 +27,7 @@ fn check_policy(text: &str, expect: [&str; 3], wrong: &[&str]) {
 }
 
 #[test]
-fn labels_state_a_policy_whatever_they_say() {
+fn any_labels_yield_a_policy() {
     let free = "privileged:latest";
     check_policy("", [free; 3], &[]);
     check_policy("enforce=baseline", ["baseline:latest", free, "baseline:latest"], &[]);
@@ -59,7 +59,7 @@ fn policy(text: &str) -> Policy {
 }
 
 #[test]
-fn who_breaks_a_policy_is_refused_or_told_and_noted() {
+fn violation_is_denied_warned_or_audited() {
     let pod = json!({ "spec": { "hostPID": true, "containers": [{ "name": "c" }] } });
     let check = |text: &str, enforce: bool, expect: [Option<&str>; 3]| {
         let verdict = judge(&policy(text), &pod, enforce);
@@ -81,7 +81,7 @@ fn who_breaks_a_policy_is_refused_or_told_and_noted() {
 }
 
 #[test]
-fn only_another_image_can_make_a_pod_break_what_it_kept() {
+fn only_image_changes_need_evaluation() {
     let pod = |image: &str, ephemeral: &[&str]| {
         let ephemeral: Vec<Value> = ephemeral.iter().map(|name| json!({ "name": name, "image": "e" })).collect();
         json!({ "spec": { "containers": [{ "name": "c", "image": image }], "ephemeralContainers": ephemeral } })
@@ -94,7 +94,7 @@ fn only_another_image_can_make_a_pod_break_what_it_kept() {
 }
 
 #[test]
-fn a_namespace_has_labels_that_make_sense_and_learns_of_pods_that_break_stricter_ones() {
+fn validates_namespace_labels_and_detects_stricter_level() {
     let exemptions = Exemptions { namespaces: vec!["free".into()], ..Exemptions::default() };
     let settings = Settings { exemptions, ..Settings::default() };
     let check = |name: &str, new: &str, old: Option<&str>, expect: (usize, Option<&str>, &str)| {
@@ -120,7 +120,7 @@ fn a_namespace_has_labels_that_make_sense_and_learns_of_pods_that_break_stricter
 }
 
 #[test]
-fn of_pods_that_are_there_each_fault_is_told_once() {
+fn reports_each_existing_violation_once() {
     let pod = |name: &str, spec: Value| json!({ "metadata": { "name": name }, "spec": spec });
     let (pid, net) =
         (json!({ "hostPID": true }), json!({ "hostNetwork": true, "volumes": [{ "name": "v", "hostPath": {} }] }));
@@ -149,7 +149,7 @@ fn of_pods_that_are_there_each_fault_is_told_once() {
 }
 
 #[test]
-fn the_clusters_settings_are_written_as_upstreams() {
+fn settings_use_upstream_format() {
     let text = json!({ "defaults": { "enforce": "baseline", "enforce-version": "v1.30", "warn": "restricted" },
         "exemptions": { "usernames": ["ann"], "runtimeClasses": ["vm"], "namespaces": ["kube-system"] } });
     let settings: Settings = serde_json::from_value(text).unwrap();

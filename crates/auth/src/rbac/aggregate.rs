@@ -1,39 +1,41 @@
-//! Cluster roles that are made of others, chosen by label. Main type: [`Aggregation`].
-//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/rbac/#aggregated-clusterroles>.
+//! Aggregated ClusterRoles, which combine the rules of other ClusterRoles selected by label.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/rbac/#aggregated-clusterroles>.
 
 use api::kinds::read::{entries, items, text};
 use serde_json::Value;
 
 use super::Rule;
 
-/// Which cluster roles another is made of.
+/// The label selectors of an aggregated ClusterRole.
 #[derive(Clone, Debug)]
 pub struct Aggregation {
     selectors: Vec<Value>,
 }
 
 impl Aggregation {
-    /// The aggregation of a ClusterRole, if it has one.
+    /// Returns a ClusterRole's aggregation rule, if it has one.
     #[must_use]
     pub fn of_role(role: &Value) -> Option<Self> {
         role.get("aggregationRule").filter(|rule| rule.is_object())?;
         Some(Self { selectors: items(role, "/aggregationRule/clusterRoleSelectors").to_vec() })
     }
 
-    /// Whether a cluster role with these labels (a JSON object) is part of it.
+    /// Returns whether a ClusterRole with these labels (a JSON object) is selected.
     #[must_use]
     pub fn takes(&self, labels: &Value) -> bool {
         self.selectors.iter().any(|selector| matches(selector, labels))
     }
 }
 
-/// Rules of several roles, each once, in the order found.
+/// Returns the distinct rules of several roles, in order.
 pub fn union<'a>(roles: impl Iterator<Item = &'a [Rule]>) -> Vec<Rule> {
     let mut seen = std::collections::HashSet::new();
     roles.flatten().filter(|rule| seen.insert(*rule)).cloned().collect()
 }
 
-/// The rules that an aggregated ClusterRole should hold, given all cluster roles; `None` if it is not aggregated.
+/// Returns the rules that an aggregated ClusterRole should have, given all ClusterRoles. Returns `None` if it is not
+/// aggregated.
 #[must_use]
 pub fn desired_rules(role: &Value, all: &[&Value]) -> Option<Vec<Rule>> {
     let aggregation = Aggregation::of_role(role)?;
@@ -47,7 +49,7 @@ pub fn desired_rules(role: &Value, all: &[&Value]) -> Option<Vec<Rule>> {
     Some(union(rules.iter().map(Vec::as_slice)))
 }
 
-/// Whether a LabelSelector chooses these labels; an unknown operator chooses nothing.
+/// Returns whether a LabelSelector matches the labels. An unknown operator matches nothing.
 fn matches(selector: &Value, labels: &Value) -> bool {
     let label = |key: &str| labels.get(key).and_then(Value::as_str);
     let equal = entries(selector, "/matchLabels").all(|(key, value)| label(key) == value.as_str());

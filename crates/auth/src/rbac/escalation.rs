@@ -1,4 +1,6 @@
-//! Nobody grants what he does not hold himself. Spec:
+//! Privilege escalation prevention: a user can grant only permissions that the user holds.
+//!
+//! See
 //! <https://kubernetes.io/docs/reference/access-authn-authz/rbac/#privilege-escalation-prevention-and-bootstrapping>.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,26 +20,26 @@ const ATOM_BYTES: usize = 320;
 /// Names that may be compared between the expanded rules and the rules that the user holds.
 const COMPARISONS_MAX: usize = 200_000_000;
 
-/// Why a role or binding may not be written.
+/// The reason that a role or binding may not be written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EscalationError {
-    /// 403; the text goes after `<resource> "<name>" is forbidden: `.
+    /// 403. The text follows `<resource> "<name>" is forbidden: `.
     #[error("{0}")]
     Forbidden(String),
-    /// 404: the role that a binding names is not there, and the user may not bind it unseen.
+    /// 404: the binding's role does not exist, and the user lacks the `bind` permission for it.
     #[error("{}", role_not_found(kind, name))]
     NoRole {
-        /// Kind of the role.
+        /// The role's kind.
         kind: String,
-        /// Its name.
+        /// The role's name.
         name: String,
     },
 }
 
-/// May this user write this Role or ClusterRole? `old` is what it replaces.
+/// Checks that `user` may write this Role or ClusterRole. `old` is the previous object.
 ///
 /// # Errors
-/// [`EscalationError::Forbidden`] where it grants more than the user holds and he may not `escalate`.
+/// [`EscalationError::Forbidden`] if it grants more than the user holds and the user lacks the `escalate` permission.
 pub fn check_role(
     index: &RbacIndex,
     authorizer: &dyn Authorizer,
@@ -62,10 +64,10 @@ pub fn check_role(
     confirm(index, user, namespace, &Rule::of_role(new))
 }
 
-/// May this user write this RoleBinding or ClusterRoleBinding? `old` is what it replaces.
+/// Checks that `user` may write this RoleBinding or ClusterRoleBinding. `old` is the previous object.
 ///
 /// # Errors
-/// [`EscalationError`] where it grants more than the user holds and he may not `bind` the role.
+/// [`EscalationError`] if it grants more than the user holds and the user lacks the `bind` permission for the role.
 pub fn check_binding(
     index: &RbacIndex,
     authorizer: &dyn Authorizer,
@@ -143,7 +145,7 @@ fn expansion(rules: &[Rule]) -> (usize, usize) {
     })
 }
 
-/// Rules on the same thing as one, with all their verbs.
+/// Merges rules that differ only in their verbs.
 fn merged(atoms: Vec<Rule>) -> Vec<Rule> {
     // Each verb with the position of its first occurrence, which is the order in the message.
     let mut by_thing: BTreeMap<Rule, BTreeMap<String, usize>> = BTreeMap::new();

@@ -1,5 +1,5 @@
-//! Roles and bindings, found by subject, so that a decision looks only at the bindings of this user and these groups.
-//! Main type: [`RbacIndex`]. Fed with stored objects; the newest state of an object replaces the one before.
+//! An index of roles and bindings by subject, so that a decision reads only the bindings of the user and its groups.
+//! Each object replaces its previous version.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -16,18 +16,18 @@ use serde_json::Value;
 use super::{Rule, aggregate::Aggregation};
 use crate::{User, user::service_account_name};
 
-/// All roles and bindings of a cluster. Memory: about that of the objects' names and rules.
+/// All roles and bindings of a cluster. Uses about as much memory as their names and rules.
 #[derive(Clone, Debug, Default)]
 pub struct RbacIndex {
     cluster: Scope,
     namespaces: HashMap<String, Scope>,
-    /// Cluster roles that are made of others.
+    /// The aggregated ClusterRoles.
     aggregated: HashMap<String, Aggregation>,
-    /// Labels of all cluster roles.
+    /// The labels of every ClusterRole.
     labels: HashMap<String, Value>,
 }
 
-/// What lives in one namespace, or in none.
+/// The roles and bindings of one namespace, or the cluster-scoped ones.
 #[derive(Clone, Debug, Default)]
 struct Scope {
     roles: HashMap<String, Arc<[Rule]>>,
@@ -36,7 +36,7 @@ struct Scope {
     groups: HashMap<String, Vec<Entry>>,
 }
 
-/// A binding under one of its subjects.
+/// A binding and the index of one of its subjects.
 #[derive(Clone, Debug)]
 struct Entry {
     binding: Arc<Binding>,
@@ -56,27 +56,27 @@ struct Binding {
 struct Subject {
     kind: String,
     name: String,
-    /// Of a service account.
+    /// The namespace of a ServiceAccount subject.
     namespace: String,
 }
 
-/// One binding that concerns a user, and what it grants.
+/// A binding that applies to a user, and the rules that it grants.
 #[derive(Debug)]
 pub struct Grant<'a> {
-    /// Rules of the role; `None` if there is no such role.
+    /// The role's rules, or `None` if the role does not exist.
     pub rules: Option<&'a [Rule]>,
     binding: &'a Binding,
     subject: &'a Subject,
 }
 
 impl RbacIndex {
-    /// An empty index: nobody may do anything.
+    /// Creates an empty index, which allows nothing.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes note of a Role, ClusterRole, RoleBinding or ClusterRoleBinding; tells whether it is one of them.
+    /// Adds or updates a Role, ClusterRole, RoleBinding or ClusterRoleBinding. Returns `false` for any other kind.
     pub fn put(&mut self, object: &Value) -> bool {
         let (kind, namespace, name) = (meta::kind(object), meta::namespace(object), meta::name(object));
         match kind {
@@ -92,7 +92,7 @@ impl RbacIndex {
         true
     }
 
-    /// Forgets an object; of unknown ones nothing is left to forget.
+    /// Removes an object. Does nothing if it is not in the index.
     pub fn remove(&mut self, kind: &str, namespace: &str, name: &str) {
         match kind {
             "ClusterRole" => {
@@ -116,8 +116,8 @@ impl RbacIndex {
         }
     }
 
-    /// Shows every binding of a user, cluster-wide ones first, then those of the namespace, until told to stop
-    /// (`false`). A binding shows up once for each of its subjects that the user is.
+    /// Calls `visitor` for each binding that applies to the user, cluster-wide ones first, until it returns `false`. A
+    /// binding is visited once per matching subject.
     pub fn visit(&self, user: &User, namespace: &str, see: &mut dyn FnMut(Grant<'_>) -> bool) {
         let inner = (!namespace.is_empty()).then(|| self.namespaces.get(namespace)).flatten();
         for scope in [Some(&self.cluster), inner].into_iter().flatten() {
@@ -131,7 +131,7 @@ impl RbacIndex {
         }
     }
 
-    /// Rules of a role by the kind that a `roleRef` names.
+    /// Returns the rules of the role that a `roleRef` names.
     #[must_use]
     pub fn rules(&self, kind: &str, namespace: &str, name: &str) -> Option<&[Rule]> {
         let scope = match kind {
@@ -142,7 +142,7 @@ impl RbacIndex {
         scope.roles.get(name).map(|rules| &**rules)
     }
 
-    /// All that a user may do in a namespace (or cluster-wide, if empty), and what is wrong with some bindings.
+    /// Returns the user's rules in a namespace (cluster-wide if empty), and errors for bindings whose role is missing.
     #[must_use]
     pub fn rules_for(&self, user: &User, namespace: &str) -> (Vec<Rule>, Vec<String>) {
         let (mut rules, mut errors, mut seen) = (Vec::new(), Vec::new(), HashSet::new());
@@ -174,8 +174,8 @@ impl RbacIndex {
         self.aggregate();
     }
 
-    /// Works out anew what the aggregated roles hold. One may be made of another, so it repeats until nothing
-    /// changes, at most once per role.
+    /// Recomputes the aggregated roles. They can be nested, so this repeats until nothing changes, at most once per
+    /// role.
     fn aggregate(&mut self) {
         for _ in 0..self.aggregated.len() {
             let mut changed = false;
@@ -259,20 +259,20 @@ impl Binding {
 }
 
 impl Grant<'_> {
-    /// What is wrong where the role is not there.
+    /// Returns the error message for a binding whose role is missing.
     #[must_use]
     pub fn role_not_found(&self) -> String {
         role_not_found(&self.binding.role_kind, &self.binding.role)
     }
 }
 
-/// Message for a role that is not there.
+/// Returns the error message for a missing role.
 pub(super) fn role_not_found(kind: &str, name: &str) -> String {
     format!("{}.rbac.authorization.k8s.io {} not found", kind.to_lowercase(), api::gotext::quote(name))
 }
 
 impl fmt::Display for Grant<'_> {
-    /// As in the reason of an answer.
+    /// Formats the grant for the reason of an authorization decision.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (binding, subject) = (self.binding, self.subject);
         match binding.namespace.as_str() {

@@ -1,4 +1,4 @@
-//! One rule of a role: which verbs on what. Main type: [`Rule`].
+//! An RBAC policy rule.
 
 use api::kinds::read::items;
 use serde_json::{Value, json};
@@ -19,12 +19,12 @@ pub struct Rule {
     pub resources: Vec<String>,
     /// Names; none means any.
     pub resource_names: Vec<String>,
-    /// Paths that are no resources; `*` at the end matches the rest.
+    /// Non-resource URLs. A trailing `*` matches any suffix.
     pub non_resource_urls: Vec<String>,
 }
 
 impl Rule {
-    /// Reads a rule; what is absent or malformed matches nothing.
+    /// Parses a rule. A missing or malformed field matches nothing.
     #[must_use]
     pub fn from_value(value: &Value) -> Self {
         let list = |pointer| items(value, pointer).iter().filter_map(Value::as_str).map(str::to_owned).collect();
@@ -37,13 +37,13 @@ impl Rule {
         }
     }
 
-    /// The rules of a role object.
+    /// Returns the rules of a role object.
     #[must_use]
     pub fn of_role(role: &Value) -> Vec<Self> {
         items(role, "/rules").iter().map(Self::from_value).collect()
     }
 
-    /// As in a role object; empty lists are left out, verbs are always there.
+    /// Returns the rule as JSON. Empty lists are omitted, except for `verbs`.
     #[must_use]
     pub fn to_value(&self) -> Value {
         let mut value = json!({ "verbs": self.verbs });
@@ -60,7 +60,7 @@ impl Rule {
         value
     }
 
-    /// Whether it lets this request pass.
+    /// Returns whether the rule allows the request.
     #[must_use]
     pub fn allows(&self, request: &Attributes<'_>) -> bool {
         if !has(&self.verbs, request.verb) {
@@ -74,7 +74,8 @@ impl Rule {
             && (self.resource_names.is_empty() || self.resource_names.iter().any(|name| name == request.name))
     }
 
-    /// Whether everything `other` allows, this allows too. Errs on the side of no.
+    /// Returns whether this rule allows everything that `other` allows. May return a false negative, but never a false
+    /// positive.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         let all = |own: &[String], wanted: &[String]| wanted.iter().all(|item| has(own, item));
@@ -93,7 +94,7 @@ impl Rule {
             && other.non_resource_urls.iter().all(path)
     }
 
-    /// The same as rules for one verb on one thing each.
+    /// Expands the rule into rules that each have one verb and one target.
     #[must_use]
     pub fn atoms(&self) -> Vec<Self> {
         let one = |text: &str| vec![text.to_owned()];
@@ -118,7 +119,7 @@ impl Rule {
         atoms
     }
 
-    /// For people, as upstream prints it.
+    /// Formats the rule for messages, as upstream does.
     #[must_use]
     pub fn compact(&self) -> String {
         let parts = [
@@ -134,7 +135,7 @@ impl Rule {
     }
 }
 
-/// A list as Go prints it with `%q`.
+/// Formats a list like Go's `%q`.
 pub(crate) fn quoted(list: &[String]) -> String {
     let items: Vec<String> = list.iter().map(|item| api::gotext::quote(item)).collect();
     format!("[{}]", items.join(" "))

@@ -1,4 +1,4 @@
-//! Decisions, aggregation and escalation over small clusters.
+//! Tests of RBAC decisions, aggregation and escalation.
 
 use serde_json::{Value, json};
 
@@ -47,7 +47,7 @@ fn check(user: &User, method: &str, path: &str, expect: Result<&str, &str>) {
 }
 
 #[test]
-fn decides_by_rules_of_the_users_bindings() {
+fn decides_by_users_bindings() {
     let (ann, dev) = (User::new("ann", &[]), User::new("bob", &["devs"]));
     let sa = User::service_account("x", "sa", "");
     let all = r#"RBAC: allowed by ClusterRoleBinding "all" of ClusterRole "reader" to User "ann""#;
@@ -70,7 +70,7 @@ fn decides_by_rules_of_the_users_bindings() {
 }
 
 #[test]
-fn a_removed_binding_grants_nothing() {
+fn removed_binding_grants_nothing() {
     let mut index = reader();
     index.remove("ClusterRoleBinding", "", "all");
     let (user, info) = (User::new("ann", &[]), RequestInfo::parse("GET", "/api/v1/pods", &[]));
@@ -78,7 +78,7 @@ fn a_removed_binding_grants_nothing() {
 }
 
 #[test]
-fn aggregated_roles_follow_their_sources_through_several_levels() {
+fn aggregation_is_transitive() {
     let part = |name: &str, label: &str, resource: &str| {
         let mut part =
             role("ClusterRole", "", name, json!([{ "verbs": ["get"], "apiGroups": [""], "resources": [resource] }]));
@@ -106,7 +106,7 @@ fn aggregated_roles_follow_their_sources_through_several_levels() {
 }
 
 #[test]
-fn nobody_grants_what_he_does_not_hold() {
+fn prevents_privilege_escalation() {
     let index = reader();
     let ann = User::new("ann", &["g"]);
     let write = |rules: Value| check_role(&index, &index, &ann, &role("Role", "a", "r", rules), None);
@@ -125,7 +125,7 @@ fn nobody_grants_what_he_does_not_hold() {
 }
 
 #[test]
-fn a_decision_looks_only_at_bindings_of_the_user() {
+fn decision_visits_only_users_bindings() {
     let mut index = reader();
     for number in 0..1000 {
         let subject = json!({ "kind": "User", "name": format!("user-{number}") });
@@ -147,7 +147,7 @@ fn a_decision_looks_only_at_bindings_of_the_user() {
 }
 
 #[test]
-fn a_review_may_name_the_subresource_as_part_of_the_resource() {
+fn review_may_include_subresource_in_resource() {
     let ann = User::new("ann", &[]);
     let may = |group, resource| {
         reader().authorize(&crate::Attributes::resource(&ann, "get", group, resource, "a", "")).is_allowed()
@@ -157,7 +157,7 @@ fn a_review_may_name_the_subresource_as_part_of_the_resource() {
 }
 
 #[test]
-fn a_role_is_not_expanded_beyond_a_limit() {
+fn role_expansion_is_limited() {
     let names: Vec<String> = (0..1_000).map(|index| format!("n{index}")).collect();
     let rule = json!({ "verbs": names, "apiGroups": names, "resources": names, "resourceNames": names });
     let (index, large) = (reader(), role("Role", "a", "large", json!([rule])));

@@ -1,9 +1,8 @@
-//! Selectors within an access review: may he list what these select? Main type: [`Selectors`].
-//! Spec: `FieldSelectorAttributes` and `LabelSelectorAttributes` of
+//! The field and label selectors of an access review. See `FieldSelectorAttributes` and `LabelSelectorAttributes` in
 //! <https://kubernetes.io/docs/reference/kubernetes-api/authorization-resources/subject-access-review-v1/>.
 //!
-//! What cannot be understood is left out: all requirements must hold, so fewer of them ask for more, and nobody is let in
-//! by mistake. The answer tells of it.
+//! Requirements that cannot be parsed are dropped and reported in the status. This is safe: fewer requirements select
+//! more objects, so the check can only become stricter.
 
 use api::{
     field::{Errors, Path},
@@ -12,21 +11,21 @@ use api::{
 };
 use serde_json::Value;
 
-/// The two, as the `resourceAttributes` of a review have them.
+/// The selector fields of `resourceAttributes`.
 const FIELD: &str = "fieldSelector";
 const LABEL: &str = "labelSelector";
 
-/// Selectors in the form of a query, as authorizers read them; empty where there are none.
+/// The selectors in query syntax, as authorizers expect them. Empty if absent.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Selectors {
     pub(super) fields: String,
     pub(super) labels: String,
-    /// What was left out, as clients are told.
+    /// Messages for the client about what was dropped.
     pub(super) ignored: Vec<String>,
 }
 
 impl Selectors {
-    /// Reads the selectors of `resourceAttributes`.
+    /// Parses the selectors of `resourceAttributes`.
     pub(super) fn of(attributes: &Value) -> Self {
         let mut read = Self::default();
         if let Some(of) = attributes.get(FIELD) {
@@ -46,7 +45,7 @@ impl Selectors {
         read
     }
 
-    /// Notes whether something was left out of a selector, and gives the rest.
+    /// Records whether part of a selector was dropped, and returns the rest.
     fn note(&mut self, name: &str, whole: bool, rest: String) -> String {
         if !whole {
             let part = if rest.is_empty() { "" } else { "partially " };
@@ -56,18 +55,18 @@ impl Selectors {
     }
 }
 
-/// Whether `rawSelector` could be read, and its canonical form.
+/// Returns whether `rawSelector` was parsed, and its canonical form.
 fn raw<T: ToString, E>(read: Result<T, E>) -> (bool, String) {
     read.map_or_else(|_| (false, String::new()), |known| (true, known.to_string()))
 }
 
-/// Whether all requirements could be read, and those that could.
+/// Returns whether all requirements were parsed, and the selector made of those that were.
 fn each<T>(all: &[Value], read: impl Fn(&Value) -> Option<T>, write: impl FnOnce(Vec<T>) -> String) -> (bool, String) {
     let known: Vec<T> = all.iter().filter_map(read).collect();
     (known.len() == all.len(), write(known))
 }
 
-/// Fields can so far be compared with one value only.
+/// Field selectors support only a single value.
 fn field(requirement: &Value) -> Option<FieldRequirement> {
     let equal = match text(requirement, "/operator") {
         "In" => true,
@@ -79,8 +78,8 @@ fn field(requirement: &Value) -> Option<FieldRequirement> {
     Some(FieldRequirement { field: text(requirement, "/key").to_owned(), equal, value })
 }
 
-/// What is wrong with the selectors of `resourceAttributes`: upstream's field errors. An operator that nobody knows yet is let
-/// through, so that newer clients can ask older servers.
+/// Validates the selectors, with upstream's field errors. Unknown operators are accepted, so that newer clients work
+/// with older servers.
 pub(super) fn validate(attributes: &Value, path: &Path<'_>, errors: &mut Errors) {
     validate_one(attributes, (FIELD, path), errors, |one, path, errors| {
         if text(one, "/key").is_empty() {
@@ -126,7 +125,7 @@ mod tests {
         json!({ "key": key, "operator": operator, "values": values })
     }
 
-    /// `expect`: fields, labels, what was ignored.
+    /// `expect` holds the field selector, the label selector and the ignored messages.
     fn check(field: Value, label: Value, expect: (&str, &str, &[&str])) {
         let attributes = json!({ "fieldSelector": field, "labelSelector": label });
         let read = Selectors::of(&attributes);
@@ -136,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_understood_of_selectors_is_asked_for_and_the_rest_told() {
+    fn keeps_parsed_requirements_and_reports_the_rest() {
         assert_eq!(Selectors::of(&json!({})), Selectors::default());
         let raw = |text: &str| json!({ "rawSelector": text });
         check(raw("spec.nodeName==a"), raw("b in (c)"), ("spec.nodeName=a", "b in (c)", &[]));
@@ -163,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_selector_is_raw_or_has_sound_requirements() {
+    fn validates_raw_selector_or_requirements() {
         refuse(json!({ "fieldSelector": { "rawSelector": "&" }, "labelSelector": { "rawSelector": "&" } }), &[]);
         refuse(
             json!({ "fieldSelector": {}, "labelSelector": {} }),

@@ -1,54 +1,54 @@
-//! A token ends with what it is bound to. Main function: [`check_bound`].
+//! A token is valid only while the objects that it is bound to exist.
 
 use super::{Claims, Reference};
 
-/// What there is, as the newest state says.
+/// Looks up objects in the current state.
 pub trait Lookup {
-    /// UID of a namespaced (or, with an empty namespace, cluster-wide) object of the core group, if it is there and
-    /// not past its deletion (`deletionTimestamp` plus [`GRACE_SECONDS`]).
+    /// Returns the UID of a core object, unless it is missing or its `deletionTimestamp` is more than [`GRACE_SECONDS`]
+    /// ago. `namespace` is empty for cluster-scoped objects.
     fn uid(&self, plural: &str, namespace: &str, name: &str) -> Option<String>;
 }
 
-/// Seconds after its `deletionTimestamp` for which an object's tokens still count, so that it can end in order.
+/// Seconds after an object's `deletionTimestamp` during which its tokens stay valid, so that it can shut down cleanly.
 pub const GRACE_SECONDS: i64 = 60;
 
-/// What a token was bound to is gone.
+/// An object that the token is bound to no longer exists.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BoundError {
-    /// Not there (any more).
+    /// The object was not found.
     #[error("{what} {name:?} that the token is bound to was not found")]
     Gone {
         /// `service account`, `pod`, `secret` or `node`.
         what: &'static str,
-        /// Its name.
+        /// The object's name.
         name: String,
     },
-    /// Another object of that name is there.
+    /// The object was replaced by another with the same name.
     #[error(
         "{what} {name:?} is not the one that the token is bound to: its UID ({uid}) does not match the claim ({claim})"
     )]
     Replaced {
         /// `service account`, `pod`, `secret` or `node`.
         what: &'static str,
-        /// Its name.
+        /// The object's name.
         name: String,
-        /// UID of the object that is there.
+        /// The UID of the existing object.
         uid: String,
-        /// UID in the token.
+        /// The UID in the token.
         claim: String,
     },
 }
 
-/// Checks that the ServiceAccount, and the pod, secret or node a token is bound to, are still the same.
+/// Checks that the token's ServiceAccount, and its bound pod, secret or node, still exist with the same UID.
 ///
 /// # Errors
-/// [`BoundError`] with the first that is not.
+/// [`BoundError`] for the first that does not.
 pub fn check_bound(claims: &Claims, lookup: &dyn Lookup) -> Result<(), BoundError> {
     let bound = &claims.bound;
     let namespace = bound.namespace.as_str();
     check(lookup, "service account", "serviceaccounts", namespace, &bound.serviceaccount)?;
     if let Some(pod) = &bound.pod {
-        // The node of a pod's token is told, not checked: it is the pod that binds.
+        // The node in a pod-bound token is informational and is not checked.
         return check(lookup, "pod", "pods", namespace, pod);
     }
     if let Some(secret) = &bound.secret {

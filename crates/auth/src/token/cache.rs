@@ -1,4 +1,4 @@
-//! Tokens whose signature was found good, so that a busy client costs one verification. Main type: [`TokenCache`].
+//! Caches tokens with a verified signature, so that a busy client costs only one verification.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -6,11 +6,11 @@ use sha2::{Digest, Sha256};
 
 use super::{Claims, Verifier, VerifyError};
 
-/// Tokens remembered per generation; two generations of about 1 KiB each, so 8 MiB at most.
+/// Tokens per generation. There are two generations and each entry takes about 1 KiB, so the cache uses at most 8 MiB.
 pub const GENERATION: usize = 4096;
 
-/// A bounded memory of good signatures. Times and audiences are checked each time; bound objects are the caller's.
-/// What was used lately stays: a full generation becomes the old one, and what is found there moves on.
+/// A bounded cache of verified signatures. Times and audiences are checked on every use, and the caller checks bound
+/// objects. A full generation becomes the old one, and hits in the old generation are promoted.
 #[derive(Debug, Default)]
 pub struct TokenCache {
     young: HashMap<[u8; 32], Arc<Claims>>,
@@ -18,10 +18,10 @@ pub struct TokenCache {
 }
 
 impl TokenCache {
-    /// As [`Verifier::verify`], remembering.
+    /// Like [`Verifier::verify`], with caching.
     ///
     /// # Errors
-    /// As [`Verifier::verify`].
+    /// See [`Verifier::verify`].
     pub fn verify(
         &mut self,
         verifier: &Verifier,
@@ -45,7 +45,7 @@ impl TokenCache {
         Ok(claims)
     }
 
-    /// Forgets all: the keys have changed.
+    /// Clears the cache. Call this when the keys change.
     pub fn clear(&mut self) {
         *self = Self::default();
     }

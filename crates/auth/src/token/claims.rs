@@ -1,4 +1,4 @@
-//! What a token says. Main type: [`Claims`]. The layout is upstream's, since OIDC clients read it.
+//! The claims of a token, in upstream's layout because OIDC clients read them.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,56 +10,56 @@ use crate::{
 /// The claims of a ServiceAccount token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claims {
-    /// For whom it is meant.
+    /// The audiences.
     pub aud: Vec<String>,
-    /// Not valid from this second on (Unix time).
+    /// The expiry time, in Unix seconds.
     pub exp: i64,
-    /// Issued at this second.
+    /// The issue time, in Unix seconds.
     pub iat: i64,
-    /// Who issued it.
+    /// The issuer.
     pub iss: String,
-    /// Its own id.
+    /// The token ID.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub jti: String,
-    /// Whose it is and what it is bound to.
+    /// The ServiceAccount and the bound objects.
     #[serde(rename = "kubernetes.io")]
     pub bound: Bound,
-    /// Not valid before this second.
+    /// The start of validity, in Unix seconds.
     pub nbf: i64,
-    /// User name.
+    /// The user name.
     pub sub: String,
 }
 
-/// Whose token it is, and with which objects it ends.
+/// The ServiceAccount of a token and the objects that it is bound to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bound {
     /// Namespace of the ServiceAccount, pod and secret.
     pub namespace: String,
-    /// The node of the pod, or the one it is bound to.
+    /// The bound node, or the node of the bound pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<Reference>,
-    /// The pod it is bound to.
+    /// The bound pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod: Option<Reference>,
-    /// The secret it is bound to.
+    /// The bound secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<Reference>,
-    /// Whose it is.
+    /// The ServiceAccount.
     pub serviceaccount: Reference,
 }
 
-/// An object by name, and by uid, so that a successor of that name is another.
+/// A reference by name and UID, so that a new object with the same name does not match.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reference {
-    /// Name.
+    /// The object's name.
     pub name: String,
-    /// UID; may be empty for a node that was not there.
+    /// The object's UID. May be empty for a node that did not exist.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub uid: String,
 }
 
 impl Claims {
-    /// The user that a token with these claims speaks for.
+    /// Returns the user that these claims authenticate.
     #[must_use]
     pub fn user(&self) -> User {
         let bound = &self.bound;
@@ -84,7 +84,7 @@ impl Claims {
         user
     }
 
-    /// Whether subject and ServiceAccount agree.
+    /// Returns whether the subject matches the ServiceAccount.
     #[must_use]
     pub(crate) fn is_consistent(&self) -> bool {
         let (bound, account) = (&self.bound, &self.bound.serviceaccount);

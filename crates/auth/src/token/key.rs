@@ -1,4 +1,4 @@
-//! Signing and verifying with ES256 keys; the documents that let others verify. Main types: [`Signer`], [`Verifier`].
+//! Signs and verifies tokens with ES256 keys, and provides the OIDC discovery documents.
 
 use std::fmt;
 
@@ -14,13 +14,13 @@ use super::{
     secret::{self, SecretClaims},
 };
 
-/// Bytes of a token that is looked at; a real one is below 2 KiB.
+/// Maximum token length. Real tokens are below 2 KiB.
 pub const TOKEN_MAX: usize = 16 * 1024;
 
-/// Seconds by which clocks may differ for `nbf` and `exp`.
+/// Allowed clock skew for `nbf` and `exp`, in seconds.
 const LEEWAY_SECONDS: i64 = 60;
 
-/// A private key. Prints nothing of itself.
+/// A private signing key. `Debug` omits the key.
 pub struct Signer {
     key: EncodingKey,
     kid: String,
@@ -28,7 +28,7 @@ pub struct Signer {
     jwk: Jwk,
 }
 
-/// Public keys, the newest first. Prints nothing but ids.
+/// Public verification keys, newest first. `Debug` shows only their IDs.
 #[derive(Clone)]
 pub struct Verifier {
     keys: Vec<(String, DecodingKey)>,
@@ -37,47 +37,47 @@ pub struct Verifier {
     audiences: Vec<String>,
 }
 
-/// Why a key cannot be used.
+/// An error using a key.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
-    /// It is no P-256 private key in PKCS #8 PEM.
-    #[error("service account signing key is no P-256 key in PKCS #8 PEM")]
+    /// The key is not a P-256 private key in PKCS #8 PEM.
+    #[error("service account signing key is not a P-256 key in PKCS #8 PEM")]
     Malformed(#[source] jsonwebtoken::errors::Error),
     /// The token could not be signed.
     #[error("token could not be signed")]
     Sign(#[source] jsonwebtoken::errors::Error),
 }
 
-/// Why a token is refused. `Other` is not an error: another authenticator may know it.
+/// The reason that a token is rejected. After `Other`, another authenticator may still accept it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VerifyError {
-    /// It is no JWT of this issuer.
+    /// The token is not a JWT from this issuer.
     #[error("not a service account token of this cluster")]
     Other,
-    /// Its signature, or what it says, is wrong.
+    /// The signature or the claims are invalid.
     #[error("service account token is invalid")]
     Invalid,
-    /// Too early.
+    /// The token is not valid yet.
     #[error("service account token is not valid yet")]
     NotYet,
-    /// Too late.
+    /// The token has expired.
     #[error("service account token has expired")]
     Expired,
-    /// Meant for somebody else.
+    /// The token is for other audiences.
     #[error("token audiences {got:?} is invalid for the target audiences {wanted:?}")]
     Audience {
-        /// Of the token.
+        /// The token's audiences.
         got: Vec<String>,
-        /// Of the verifier.
+        /// The accepted audiences.
         wanted: Vec<String>,
     },
 }
 
 impl Signer {
-    /// A signer from a P-256 private key in PKCS #8 PEM.
+    /// Creates a signer from a P-256 private key in PKCS #8 PEM.
     ///
     /// # Errors
-    /// [`KeyError::Malformed`] if it is none.
+    /// [`KeyError::Malformed`] if the key is invalid.
     pub fn from_pem(pem: &str, issuer: &str) -> Result<Self, KeyError> {
         provider::install();
         let key = EncodingKey::from_ec_pem(pem.as_bytes()).map_err(KeyError::Malformed)?;
@@ -88,10 +88,10 @@ impl Signer {
         Ok(Self { key, kid, issuer: issuer.to_owned(), jwk })
     }
 
-    /// Signs claims; the issuer is set to this signer's.
+    /// Signs claims, with this signer's issuer.
     ///
     /// # Errors
-    /// [`KeyError::Sign`] if the key fails.
+    /// [`KeyError::Sign`] if signing fails.
     pub fn mint(&self, claims: &Claims) -> Result<String, KeyError> {
         self.sign(&Claims { iss: self.issuer.clone(), ..claims.clone() })
     }
@@ -101,16 +101,16 @@ impl Signer {
         jsonwebtoken::encode(&header, claims, &self.key).map_err(KeyError::Sign)
     }
 
-    /// Whether a token says that this key signed it; proves nothing.
+    /// Returns whether the token's header has this key's ID. Does not verify the signature.
     #[must_use]
     pub fn is_named_by(&self, token: &str) -> bool {
         jsonwebtoken::decode_header(token).is_ok_and(|header| header.kid.as_deref() == Some(&self.kid))
     }
 
-    /// Verifies what this signer and `older` ones signed, for these audiences.
+    /// Returns a verifier for these audiences that accepts this signer and the `older` ones.
     ///
     /// # Errors
-    /// [`KeyError::Malformed`] if a key has no usable public half.
+    /// [`KeyError::Malformed`] if a public key is unusable.
     pub fn verifier(&self, older: &[&Self], audiences: &[&str]) -> Result<Verifier, KeyError> {
         let signers = || std::iter::once(self).chain(older.iter().copied());
         let key = |signer: &Self| {
@@ -127,21 +127,21 @@ impl Signer {
 }
 
 impl Verifier {
-    /// Checks signature, issuer, times and audiences: `wanted`, or the verifier's own if empty. `now` is Unix time in
-    /// seconds. Bound objects are another check ([`super::check_bound`]).
+    /// Verifies the signature, issuer, times and audiences. If `audiences` is empty, the verifier's own apply. `now` is
+    /// in Unix seconds. Bound objects are checked separately by [`super::check_bound`].
     ///
     /// # Errors
-    /// [`VerifyError`]; only [`VerifyError::Other`] leaves a chance to other authenticators.
+    /// [`VerifyError`]. Only after [`VerifyError::Other`] should another authenticator be tried.
     pub fn verify(&self, token: &str, wanted: &[String], now: i64) -> Result<Claims, VerifyError> {
         let claims = self.signed_claims(token)?;
         self.check(&claims, wanted, now)?;
         Ok(claims)
     }
 
-    /// The checks of [`Self::verify`] that time may change: for claims whose signature was found good before.
+    /// Checks the times and audiences of claims whose signature was verified earlier.
     ///
     /// # Errors
-    /// As [`Self::verify`], but for the signature.
+    /// See [`Self::verify`].
     pub fn check(&self, claims: &Claims, wanted: &[String], now: i64) -> Result<(), VerifyError> {
         let wanted = if wanted.is_empty() { self.audiences.as_slice() } else { wanted };
         if now + LEEWAY_SECONDS < claims.nbf {
@@ -156,19 +156,19 @@ impl Verifier {
         Ok(())
     }
 
-    /// Audiences of the API itself.
+    /// Returns the API's own audiences.
     #[must_use]
     pub fn audiences(&self) -> &[String] {
         &self.audiences
     }
 
-    /// The keys for `/openid/v1/jwks`.
+    /// Returns the document for `/openid/v1/jwks`.
     #[must_use]
     pub fn jwks(&self) -> Value {
         json!({ "keys": self.jwks })
     }
 
-    /// The document for `/.well-known/openid-configuration`.
+    /// Returns the document for `/.well-known/openid-configuration`.
     #[must_use]
     pub fn openid_configuration(&self, jwks_uri: &str) -> Value {
         json!({
@@ -196,14 +196,14 @@ impl Verifier {
         if claims.is_consistent() { Ok(claims) } else { Err(VerifyError::Invalid) }
     }
 
-    /// What a token says, where one of the keys has signed it: the named one, if it names one.
+    /// Returns the claims if one of the keys signed the token. If it has a key ID, only that key is tried.
     fn proven<T: DeserializeOwned + Clone>(&self, token: &str, kid: Option<&str>) -> Result<T, VerifyError> {
         let keys = self.keys.iter().filter(|(own, _)| kid.is_none_or(|wanted| wanted == own));
         keys.filter_map(|(_, key)| signed_by(token, key)).next().ok_or(VerifyError::Invalid)
     }
 }
 
-/// Only the signature: the library would read the clock for the rest.
+/// Verifies only the signature, because the library would read the system clock for the other checks.
 fn signed_by<T: DeserializeOwned + Clone>(token: &str, key: &DecodingKey) -> Option<T> {
     let mut validation = Validation::new(Algorithm::ES256);
     validation.validate_exp = false;

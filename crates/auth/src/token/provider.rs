@@ -1,5 +1,5 @@
-//! The cryptography of `jsonwebtoken`, by `ring`: ES256 and what key sets need of it. The library's own provider would bring a
-//! second implementation of everything, RSA among it.
+//! A `ring` crypto provider for `jsonwebtoken` that supports ES256 and JWKs. The library's own provider would add a
+//! second crypto implementation, including RSA.
 
 use jsonwebtoken::{
     Algorithm, DecodingKey,
@@ -14,7 +14,7 @@ use ring::{
     signature::{ECDSA_P256_SHA256_FIXED, ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair, UnparsedPublicKey},
 };
 
-/// Bytes of a coordinate of P-256.
+/// Length of a P-256 coordinate in bytes.
 const COORDINATE: usize = 32;
 
 static RING: CryptoProvider = CryptoProvider {
@@ -29,14 +29,14 @@ static RING: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils {
         ec_pub_components_from_private_key: coordinates,
         compute_digest,
-        // Asked for RSA and Ed25519 keys only, which nobody makes here.
+        // The rest is only for RSA and Ed25519 keys, which are not used.
         ..KeyUtils::new_unimplemented()
     },
 };
 
-/// Has the library use `ring`. Whoever makes a key calls it first.
+/// Installs the provider. Call this before creating a key.
 pub(super) fn install() {
-    // Refused where it is installed already.
+    // Fails if a provider is already installed.
     let _ = RING.install_default();
 }
 

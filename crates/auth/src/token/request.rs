@@ -1,5 +1,6 @@
-//! TokenRequest, the `token` subresource of ServiceAccounts. Main type: [`TokenSpec`]. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/authentication-resources/token-request-v1/>.
+//! TokenRequest, the `token` subresource of ServiceAccounts.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/authentication-resources/token-request-v1/>.
 
 use api::{
     field::{Errors, Path},
@@ -10,27 +11,27 @@ use serde_json::Value;
 use super::{Bound, Claims, Reference};
 use crate::user::service_account_name;
 
-/// Seconds a token lives if the request does not say.
+/// Default token lifetime in seconds.
 pub const DEFAULT_SECONDS: i64 = 3600;
 
-/// Fewest seconds a token may live.
+/// Minimum token lifetime in seconds.
 const MIN_SECONDS: i64 = 600;
 
-/// Most seconds a token may live by upstream's rule.
+/// Maximum token lifetime in seconds, as upstream.
 const MAX_SECONDS: i64 = 1 << 32;
 
-/// What a TokenRequest asks for.
+/// The parsed spec of a TokenRequest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenSpec {
-    /// For whom; the API's own audiences if it says nothing.
+    /// The audiences. Defaults to the API's own.
     pub audiences: Vec<String>,
     /// Lifetime in seconds.
     pub seconds: i64,
-    /// Kind of the object to bind to (`Pod`, `Secret`, `Node`), if any, and which.
+    /// The kind (`Pod`, `Secret` or `Node`) and reference of the object to bind to, if any.
     pub bound: Option<(String, Reference)>,
 }
 
-/// Checks a TokenRequest: upstream's field errors.
+/// Validates a TokenRequest, with upstream's field errors.
 pub fn validate_request(request: &Value, errors: &mut Errors) {
     let spec = Path::new("spec");
     let path = spec.child("expirationSeconds");
@@ -50,7 +51,7 @@ pub fn validate_request(request: &Value, errors: &mut Errors) {
     }
 }
 
-/// Reads a TokenRequest that is valid.
+/// Parses a valid TokenRequest.
 #[must_use]
 pub fn read_request(request: &Value, api_audiences: &[String]) -> TokenSpec {
     let audiences = items(request, "/spec/audiences").iter().filter_map(Value::as_str).map(str::to_owned);
@@ -66,8 +67,8 @@ pub fn read_request(request: &Value, api_audiences: &[String]) -> TokenSpec {
 }
 
 impl TokenSpec {
-    /// The claims of a token for a ServiceAccount. `now` is Unix time in seconds; `node` is where a bound pod runs.
-    /// The uid of the bound object must have been filled in from what is stored.
+    /// Returns the claims for a ServiceAccount's token. `now` is in Unix seconds, and `node` is the node of a bound
+    /// pod. The bound object's UID must already be set from the store.
     #[must_use]
     pub fn claims(&self, namespace: &str, account: Reference, node: Option<Reference>, id: &str, now: i64) -> Claims {
         let bound = |kind: &str| self.bound.as_ref().filter(|(own, _)| own == kind).map(|(_, object)| object.clone());

@@ -1,6 +1,8 @@
-//! Tokens that lie in Secrets of type `kubernetes.io/service-account-token`: they have no time, and are good while their Secret
-//! holds them. Main items: [`Signer::mint_for`], [`check_secret`].
-//! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#auto-generated-legacy-serviceaccount-token-clean-up>.
+//! Legacy tokens in Secrets of type `kubernetes.io/service-account-token`. They do not expire, and are valid while
+//! their Secret contains them.
+//!
+//! See
+//! <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#auto-generated-legacy-serviceaccount-token-clean-up>.
 
 use api::{
     kinds::{
@@ -17,16 +19,16 @@ use sha2::{Digest, Sha256};
 use super::{Bound, Claims, KeyError, Reference, Signer};
 use crate::user::service_account_name;
 
-/// Who issued such a token, as it says.
+/// The issuer of legacy tokens.
 pub(super) const ISSUER: &str = "kubernetes/serviceaccount";
 
-/// Label of a Secret: its token was last used on this day.
+/// The Secret label with the day that its token was last used.
 pub const LAST_USED: &str = "kubernetes.io/legacy-token-last-used";
 
-/// Label of a Secret: its token has not been good since this day.
+/// The Secret label with the day that its token was invalidated.
 const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
 
-/// What such a token says: upstream's layout.
+/// The claims of a legacy token, in upstream's layout.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct SecretClaims {
     iss: String,
@@ -41,32 +43,32 @@ pub(super) struct SecretClaims {
     sub: String,
 }
 
-/// Why such a token is no good any more; upstream's words.
+/// The reason that a legacy token is no longer valid. Messages match upstream.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
-    /// Its Secret is gone.
+    /// The Secret was deleted.
     #[error("Token has been invalidated")]
     Gone,
-    /// Its Secret holds another.
+    /// The Secret contains a different token.
     #[error("Token does not match server's copy")]
     Other,
-    /// Its account is gone.
+    /// The ServiceAccount was deleted.
     #[error("ServiceAccount {namespace}/{name} has been deleted")]
     NoAccount {
-        /// Of the account.
+        /// The ServiceAccount's namespace.
         namespace: String,
-        /// Of the account.
+        /// The ServiceAccount's name.
         name: String,
     },
-    /// Another account of that name is there.
+    /// The ServiceAccount was replaced by another with the same name.
     #[error("ServiceAccount UID ({uid}) does not match claim ({claim})")]
     OtherAccount {
-        /// Of the account that is there.
+        /// The UID of the existing ServiceAccount.
         uid: String,
-        /// Of the account that it was for.
+        /// The UID in the token.
         claim: String,
     },
-    /// Somebody marked it so, for nobody seemed to use it.
+    /// The token was marked invalid because it appeared to be unused.
     #[error(
         "the token in secret {namespace}/{secret} for service account {namespace}/{account} has been marked invalid. Use \
          tokens from the TokenRequest API or manually created secret-based tokens, or remove the '{label}' label from the \
@@ -74,20 +76,20 @@ pub enum SecretError {
         label = INVALID_SINCE
     )]
     Marked {
-        /// Of both.
+        /// The namespace of the Secret and the ServiceAccount.
         namespace: String,
-        /// Of the Secret.
+        /// The Secret's name.
         secret: String,
-        /// Of the account.
+        /// The ServiceAccount's name.
         account: String,
     },
 }
 
 impl Signer {
-    /// Signs the token of a Secret, for the account that its annotations name.
+    /// Signs a legacy token for the ServiceAccount named in a Secret's annotations.
     ///
     /// # Errors
-    /// [`KeyError::Sign`] if the key fails.
+    /// [`KeyError::Sign`] if signing fails.
     pub fn mint_for(&self, secret: &Value) -> Result<String, KeyError> {
         let annotation = |name| meta::annotation(secret, name).unwrap_or_default().to_owned();
         let (namespace, account) = (meta::namespace(secret).to_owned(), annotation(ACCOUNT_NAME));
@@ -103,7 +105,7 @@ impl Signer {
 }
 
 impl SecretClaims {
-    /// As other tokens say it: for these audiences, and for ever.
+    /// Converts to regular claims with these audiences and no expiry.
     pub(super) fn into_claims(self, audiences: &[String]) -> Claims {
         Claims {
             aud: audiences.to_vec(),
@@ -124,23 +126,23 @@ impl SecretClaims {
 }
 
 impl Claims {
-    /// Name of the Secret that such a token lies in; `None` for all others.
+    /// Returns the name of a legacy token's Secret, or `None` for any other token.
     #[must_use]
     pub fn lies_in(&self) -> Option<&str> {
         self.bound.secret.as_ref().filter(|_| self.iss == ISSUER).map(|secret| secret.name.as_str())
     }
 }
 
-/// A digest of what a token says: how long it takes to compare them tells nothing. Who signed it is left out: while the key is
-/// replaced, the Secret holds the same under the new one, and copies under the old one are good until that is dropped.
+/// Returns a digest of the token's payload, so that comparison time reveals nothing. The signature is excluded: during
+/// a key rotation the Secret is re-signed, and copies signed with the old key stay valid until that key is removed.
 fn said(token: &[u8]) -> impl PartialEq {
     Sha256::digest(token.split(|byte| *byte == b'.').nth(1).unwrap_or(token))
 }
 
-/// Checks such a token against its Secret and its account, as they are stored.
+/// Checks a legacy token against its stored Secret and ServiceAccount.
 ///
 /// # Errors
-/// [`SecretError`], the first that holds.
+/// The first [`SecretError`] that applies.
 pub fn check_secret(
     claims: &Claims,
     token: &str,
@@ -166,8 +168,8 @@ pub fn check_secret(
     Ok(())
 }
 
-/// The day to write into [`LAST_USED`], where the Secret does not say so yet. Tomorrow is as good: another server's clock may
-/// be ahead.
+/// Returns the day to write to [`LAST_USED`], or `None` if the label is current. Tomorrow also counts as current,
+/// because another server's clock may be ahead.
 #[must_use]
 pub fn use_to_note(secret: &Value, now: Timestamp) -> Option<String> {
     let day = |at: Timestamp| at.strftime("%Y-%m-%d").to_string();

@@ -1,4 +1,4 @@
-//! Minting and verifying round trips, and every reason to refuse.
+//! Tests of issuing and verifying tokens, and of every rejection.
 
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use serde_json::json;
@@ -9,7 +9,7 @@ use crate::user::{AUTHENTICATED, CREDENTIAL_ID};
 const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
 const NOW: i64 = 1_800_000_000;
 
-/// Made by OpenSSL, as stored keys and the tokens in pods may be older than this release.
+/// Generated with OpenSSL, because stored keys and the tokens in pods may predate this release.
 const OLD_KEY: &str = "-----BEGIN PRIVATE KEY-----\n\
      MIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBG0wawIBAQQgCN6+CXV4FQ17fKYk\n\
      K35kwxAz0y79pqvgWvIZzdtntYGhRANCAAQV4gyjTZZ27QJkdn3EUhpGNoAf8len\n\
@@ -40,7 +40,7 @@ fn claims() -> Claims {
 }
 
 #[test]
-fn a_minted_token_speaks_for_its_service_account() {
+fn token_authenticates_its_service_account() {
     let signer = signer();
     let verifier = signer.verifier(&[], &["api"]).unwrap();
     let token = signer.mint(&claims()).unwrap();
@@ -54,7 +54,7 @@ fn a_minted_token_speaks_for_its_service_account() {
 }
 
 #[test]
-fn refuses_tokens_for_a_reason() {
+fn rejects_tokens_with_a_reason() {
     let (signer, other) = (signer(), signer());
     let verifier = signer.verifier(&[], &["api"]).unwrap();
     let check = |token: &str, now: i64, expect: VerifyError| {
@@ -78,7 +78,7 @@ fn refuses_tokens_for_a_reason() {
 }
 
 #[test]
-fn an_older_key_still_verifies() {
+fn older_key_still_verifies() {
     let (old, new) = (signer(), signer());
     let verifier = new.verifier(&[&old], &["api"]).unwrap();
     assert!(verifier.verify(&old.mint(&claims()).unwrap(), &[], NOW).is_ok());
@@ -87,7 +87,7 @@ fn an_older_key_still_verifies() {
 }
 
 #[test]
-fn a_stored_key_keeps_its_id_and_its_tokens() {
+fn stored_key_keeps_its_id_and_tokens() {
     let signer = Signer::from_pem(OLD_KEY, ISSUER).unwrap();
     let verifier = signer.verifier(&[], &["api"]).unwrap();
     assert_eq!(verifier.verify(OLD_TOKEN, &[], NOW).unwrap().sub, "system:serviceaccount:ns:sa");
@@ -95,7 +95,7 @@ fn a_stored_key_keeps_its_id_and_its_tokens() {
 }
 
 #[test]
-fn the_cache_remembers_signatures_but_not_times() {
+fn cache_rechecks_times() {
     let signer = signer();
     let verifier = signer.verifier(&[], &["api"]).unwrap();
     let token = signer.mint(&claims()).unwrap();
@@ -116,7 +116,7 @@ impl Lookup for World {
 }
 
 #[test]
-fn a_token_ends_with_what_it_is_bound_to() {
+fn token_is_invalid_without_bound_object() {
     let check = |world: &[(&'static str, &'static str)], expect: Option<&str>| {
         let got = check_bound(&claims(), &World(world.to_vec())).err().map(|error| error.to_string());
         assert_eq!(got.as_deref(), expect);
@@ -144,7 +144,7 @@ fn token_requests_are_bounded() {
 }
 
 #[test]
-fn a_token_in_a_secret_is_good_while_that_holds_it() {
+fn legacy_token_is_valid_while_in_secret() {
     use base64::{Engine, engine::general_purpose::STANDARD};
     let signer = signer();
     let verifier = signer.verifier(&[], &["api"]).unwrap();
@@ -153,7 +153,7 @@ fn a_token_in_a_secret_is_good_while_that_holds_it() {
     let token = signer.mint_for(&secret).unwrap();
     let claims = verifier.verify(&token, &[], NOW * 2).unwrap();
     assert_eq!((claims.user().name.as_str(), claims.lies_in()), ("system:serviceaccount:ns:sa", Some("t")));
-    assert!(verifier.verify(&token, &["vault".to_owned()], NOW).is_err(), "for the API alone");
+    assert!(verifier.verify(&token, &["vault".to_owned()], NOW).is_err(), "valid only for the API's audiences");
     let account = json!({ "metadata": { "uid": "su" } });
     let check = |secret: &serde_json::Value, account: Option<&serde_json::Value>, expect: &str| {
         let found = check_secret(&claims, &token, Some(secret), account);
@@ -171,7 +171,7 @@ fn a_token_in_a_secret_is_good_while_that_holds_it() {
 }
 
 #[test]
-fn a_use_is_noted_once_a_day() {
+fn last_use_is_recorded_once_a_day() {
     let now = "2026-12-31T10:00:00Z".parse().unwrap();
     let check = |noted: &str, expect: Option<&str>| {
         let secret = json!({ "metadata": { "labels": { secret::LAST_USED: noted } } });

@@ -1,4 +1,4 @@
-//! openraft's own suite of what a log and a state machine must do, over a disk in memory and a real one.
+//! Runs openraft's storage test suite against an in-memory disk and a real one.
 
 use std::{path::Path, sync::Arc};
 
@@ -17,7 +17,7 @@ use crate::{
     media::Media,
 };
 
-/// Makes a new log and machine on each call.
+/// Builds a new log and state machine on each call.
 struct OnDisk<F>(F);
 
 impl<F, G> StoreBuilder<TypeConfig, LogStore, Machine, G> for OnDisk<F>
@@ -41,17 +41,17 @@ fn file_disk(directory: &Path) -> Arc<dyn Disk> {
 }
 
 #[tokio::test]
-async fn keeps_what_raft_needs_in_memory() {
+async fn passes_openraft_suite_in_memory() {
     let builder = OnDisk(|| ((), Arc::new(MemoryDisk::new(1)) as Arc<dyn Disk>));
-    Suite::<TypeConfig, _, _, _, _>::test_all(builder).await.expect("the suite holds");
+    Suite::<TypeConfig, _, _, _, _>::test_all(builder).await.expect("the suite passes");
 }
 
 #[tokio::test]
-async fn keeps_what_raft_needs_on_disk() {
+async fn passes_openraft_suite_on_disk() {
     let builder = OnDisk(|| {
         let directory = TempDir::new().expect("a temporary directory");
         let disk = file_disk(directory.path());
         (directory, disk)
     });
-    Suite::<TypeConfig, _, _, _, _>::test_all(builder).await.expect("the suite holds");
+    Suite::<TypeConfig, _, _, _, _>::test_all(builder).await.expect("the suite passes");
 }

@@ -1,5 +1,5 @@
-//! One stream of append requests over a channel, and its answers: [`answers`]. A channel on which no answer is due at the
-//! end is [`Kept`] for the next stream, so that a heartbeat costs a frame each way, and no opening.
+//! Pipelines a stream of append requests over one channel. If no response is outstanding at the end, the channel is
+//! saved for the next stream, so that a heartbeat costs one frame each way and no channel setup.
 
 use std::{collections::VecDeque, pin::pin, sync::Arc};
 
@@ -23,15 +23,15 @@ use crate::{
     wire,
 };
 
-/// The channel of a stream that ended with every answer received; at most one.
+/// The reusable channel of a stream that ended with every response received.
 pub(super) type Kept = Arc<Mutex<Option<(channel::Receiver, channel::Sender)>>>;
 
-/// The send time and size of each unanswered request.
+/// The send time and size of each outstanding request.
 type Waiting = Arc<Mutex<VecDeque<(Instant, usize)>>>;
 
 type Answer = Result<wire::AppendResponse, RPCError<TypeConfig>>;
 
-/// Sends what comes in, and gives the answers in their order. Dropping it drops the channel.
+/// Sends the requests from `input` and yields the responses in order. Dropping the stream closes the channel.
 pub(super) fn answers<S>(
     peer: &Peer,
     input: S,
@@ -47,16 +47,16 @@ where
     futures::stream::unfold(Some(Exchange { follower, transfers, receiver, waiting, pump, kept }), next_answer)
 }
 
-/// The task that sends; ends with the stream of answers.
+/// The sending task, which is aborted with the response stream.
 struct Pump {
     task: JoinHandle<Option<channel::Sender>>,
     ended: bool,
-    /// Once all is sent.
+    /// Set once everything has been sent.
     sender: Option<channel::Sender>,
 }
 
 impl Pump {
-    /// Until it has ended; not to be asked again then. May be cancelled.
+    /// Waits for the task to finish. Must not be called again afterwards. Cancel safe.
     async fn end(&mut self) {
         self.sender = (&mut self.task).await.ok().flatten();
         self.ended = true;
@@ -69,7 +69,7 @@ impl Drop for Pump {
     }
 }
 
-/// Gives its sender back after the last request; `None` where the channel broke, which the receiving half sees too.
+/// Sends all requests and returns the sender. Returns `None` if the channel failed, which the receiving half also sees.
 async fn pump(
     mut input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
     mut sender: channel::Sender,
@@ -112,13 +112,14 @@ async fn next_answer(state: Option<Exchange>) -> Option<(Answer, Option<Exchange
 }
 
 impl Exchange {
-    /// The next reply, or `None` after the last. A request times out only if the follower stops replying on every
-    /// channel. While it replies to heartbeats the connection is delivering data, and sending again would not help.
+    /// Returns the next response, or `None` after the last. A request times out only if the follower stops replying on
+    /// every channel. While it replies to heartbeats the connection is delivering data, and sending again would not
+    /// help.
     async fn receive(&mut self) -> Result<Option<wire::AppendResponse>, CallError> {
         let Self { follower, transfers, receiver, waiting, pump, .. } = self;
         let mut frame = pin!(receiver.receive());
         let frame = loop {
-            // With no answer due, no byte of one has come either: giving up `frame` here loses nothing.
+            // With no response outstanding, no partial frame has been read, so dropping `frame` loses nothing.
             if pump.sender.is_some() && waiting.lock().is_empty() {
                 return Ok(None);
             }
@@ -137,14 +138,14 @@ impl Exchange {
                 transfers.record_sending();
             }
         };
-        // Where the peer ended the channel, what was due stays due.
+        // If the peer closed the channel, the outstanding requests stay unacknowledged.
         let Some(frame) = frame else { return Ok(None) };
         waiting.lock().pop_front();
         transfers.record_reply(*follower);
         unwrap_reply(&frame).map(Some)
     }
 
-    /// For the next stream, unless the peer ended it.
+    /// Saves the channel for the next stream, unless requests are still outstanding.
     fn keep(mut self) {
         let sender = self.pump.sender.take().filter(|_| self.waiting.lock().is_empty());
         *self.kept.lock() = sender.map(|sender| (self.receiver, sender));

@@ -1,4 +1,4 @@
-//! New histories on disks in memory.
+//! Tests recovery on in-memory disks.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ fn entry(index: u64, payload: wire::Payload) -> Record {
     Record { index, payload: codec::encode(&entry) }
 }
 
-/// A voter's disk: three entries, of which it knows two to be committed, and a vote in a later term.
+/// Builds a voter's disk with three entries, two of them known to be committed, and a vote in a later term.
 fn voter() -> Media {
     let media = media();
     let log = media.log(&Config::default()).unwrap();
@@ -38,7 +38,7 @@ fn voter() -> Media {
 }
 
 #[test]
-fn all_that_a_disk_records_is_read_also_what_may_not_be_committed() {
+fn reads_uncommitted_entries_too() {
     let recorded = Recorded::read(&voter()).unwrap();
     let view = recorded.state.view();
     assert!(view.get("a").is_some() && view.get("b").is_some());
@@ -47,7 +47,7 @@ fn all_that_a_disk_records_is_read_also_what_may_not_be_committed() {
 }
 
 #[test]
-fn a_new_history_lies_apart_from_the_old_one_and_can_itself_be_read() {
+fn new_history_starts_ahead_of_old_and_is_readable() {
     let (old, new) = (Recorded::read(&voter()).unwrap(), media());
     let (revision, index) = (old.state.revision(), old.state.applied().index);
     found_anew(&new, old, NodeId(2), &put("c", 3), Incarnation(4)).unwrap();
@@ -61,7 +61,7 @@ fn a_new_history_lies_apart_from_the_old_one_and_can_itself_be_read() {
 }
 
 #[test]
-fn a_state_from_elsewhere_is_as_good_as_a_disk() {
+fn starts_new_history_from_external_state() {
     let (disk, new) = (Recorded::read(&voter()).unwrap(), media());
     let term = disk.state.applied().term;
     found_anew(&new, Recorded::of(disk.state), NodeId(9), &put("c", 3), Incarnation(4)).unwrap();
@@ -70,7 +70,7 @@ fn a_state_from_elsewhere_is_as_good_as_a_disk() {
 }
 
 #[test]
-fn an_empty_disk_and_a_log_without_its_beginning_are_refused() {
+fn rejects_empty_disk_and_log_with_gap() {
     assert!(matches!(Recorded::read(&media()), Err(RecoverError::Empty)));
     let cut = media();
     let log = cut.log(&Config::default()).unwrap();

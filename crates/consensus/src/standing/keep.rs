@@ -1,5 +1,4 @@
-//! Asks the others about this node's disk when it starts, then tells them how far it has come, and writes down what they tell.
-//! Main function: [`keep`].
+//! Verifies this node's disk with its peers at startup, then keeps reporting its log position and persisting theirs.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -27,37 +26,36 @@ use crate::{
     wire::{Standing, StandingRequest},
 };
 
-/// How often a node says where it stands, if that has changed: what it promised within this time before its state was put back
-/// may go unnoticed.
+/// Interval for reporting a changed position. Promises made within this time before a rollback point may go unnoticed.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// What was heard is written down every so many periods: where all restart at once, this much more may go unnoticed.
+/// Periods between writes of the peers' positions. If all nodes restart at once, this much more may go unnoticed.
 const PERIODS_A_NOTE: u32 = 5;
 
 /// How long one round waits for replies. It is short because an election waits for it when all nodes start at once. A
 /// reply that takes longer counts in a later round.
 const ROUND_LIMIT: Duration = Duration::from_millis(400);
 
-/// How long one call may take once its channel is open.
+/// Timeout of one call once its channel is open.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
-/// Pause before those are asked again who did not answer.
+/// Delay before querying unresponsive peers again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// A node that takes so many calls without an answer runs a release that does not know the question.
+/// A peer that accepts this many calls without responding runs a release without this method.
 const UNANSWERED: u32 = 3;
 
-/// What a disk holds before a node runs on it.
+/// Reads the log position from disk, before the node starts.
 pub(crate) async fn found(log: &LogStore, snapshots: &Snapshots) -> io::Result<Standing> {
     use openraft::{RaftLogReader as _, storage::RaftLogStorage as _};
     let mut log = log.clone();
     let term = log.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
     let last = log.get_log_state().await?.last_log_id.map_or(0, |id| id.index);
-    // The log moves on to the end of a received snapshot with its next sync: a power cut may have come before.
+    // The log advances to the end of a received snapshot only with its next sync, which a power cut may have prevented.
     Ok(Standing { term, index: last.max(snapshots.last()) })
 }
 
-/// Until this node ends. `found` is what the others judge, `disk` what is there.
+/// Runs until this node stops. `found` is the position to verify, and `disk` is the current one.
 pub(crate) async fn keep(inner: Arc<Inner>, found: Standing, disk: Standing) {
     let mut keeper = Keeper {
         inner,
@@ -70,7 +68,8 @@ pub(crate) async fn keep(inner: Arc<Inner>, found: Standing, disk: Standing) {
         calling: BTreeMap::new(),
     };
     keeper.prove().await;
-    // Nobody hears of more before it is on disk that the node may vote: else it would seem to have been put back at its next start.
+    // Report no later position until it is on disk that this node may vote. Otherwise it would look rolled back at its
+    // next start.
     while !keeper.write().await {
         sleep(PERIOD * PERIODS_A_NOTE).await;
     }
@@ -81,8 +80,9 @@ pub(crate) async fn keep(inner: Arc<Inner>, found: Standing, disk: Standing) {
             clock::tick(PERIOD).await;
         }
         keeper.write().await;
-        // A late word from when its disk was put back may have overtaken the last one, and would keep a learner from its vote for as long as
-        // nothing is written. A voter would lose its vote by it, which is a write.
+        // Repeat a learner's report. A delayed report from while it was rolled back may have overtaken the latest one,
+        // and would block its promotion until the next write. A voter in that situation is demoted, which is itself a
+        // write.
         if !keeper.votes() {
             keeper.told.clear();
         }
@@ -91,15 +91,15 @@ pub(crate) async fn keep(inner: Arc<Inner>, found: Standing, disk: Standing) {
 
 struct Keeper {
     inner: Arc<Inner>,
-    /// Vote and log as they were when this node started, and could not vote yet.
+    /// The position at startup, before this node could vote.
     found: Standing,
-    /// Vote and log as they are on disk; the end of the log may be taken back by a leader.
+    /// The position on disk. A leader may still truncate the end of the log.
     disk: Standing,
-    /// What will never be taken back.
+    /// The position that can never be truncated.
     standing: Standing,
-    /// What the others know already.
+    /// The position last reported to each peer.
     told: BTreeMap<NodeId, Standing>,
-    /// Calls that others took and did not answer, since they last did.
+    /// Consecutive calls that each peer accepted without responding.
     unanswered: BTreeMap<NodeId, u32>,
     /// At most one call per node.
     calls: JoinSet<(NodeId, Result<Standing, CallError>)>,
@@ -108,7 +108,7 @@ struct Keeper {
 }
 
 impl Keeper {
-    /// Returns once it is known whether this node's disk is as it was.
+    /// Returns once it is known whether this node's disk was rolled back.
     async fn prove(&mut self) {
         let mut answers = BTreeMap::new();
         while self.inner.standings.own() == Memory::Unproven {
@@ -119,7 +119,7 @@ impl Keeper {
                 true => judge_lost_log(&holders, &answers),
                 false => judge(self.inner.id, self.found, membership(&self.inner).get_joint_config(), &answers),
             };
-            debug!(here = ?self.found, ?answers, ?memory, "this node's disk beside what others know of it");
+            debug!(here = ?self.found, ?answers, ?memory, "comparing this node's log position with what its peers remember");
             match memory {
                 Some(memory) => self.settle(memory).await,
                 None => sleep(RETRY_PAUSE).await,
@@ -131,15 +131,16 @@ impl Keeper {
         if let Memory::Rewound(known) = memory {
             warn!(
                 here = ?self.found, ?known,
-                "this node's log was lost, or its disk was put back to an older state: it does not vote until the leader has \
-                 brought it up to date. If no leader is elected because other voters lost data too, run `mesh recover` on the one with the newest state"
+                "this node's log was lost, or its disk was rolled back to an older state: it does not vote \
+                 until the leader has brought it up to date. If no leader is elected because other voters \
+                 lost data too, run `mesh recover` on the one with the newest state"
             );
         }
         self.inner.remember(memory);
         elect_the_only_voter(&self.inner).await;
     }
 
-    /// Tells these nodes where this one stands; returns how far each knew it to have come.
+    /// Reports this node's position to `peer_ids`, and returns the position that each of them knew before.
     async fn ask(&mut self, whom: &[NodeId]) -> BTreeMap<NodeId, Standing> {
         let rewound = matches!(self.inner.standings.own(), Memory::Rewound(_));
         let request = codec::encode(&StandingRequest { standing: self.standing, rewound });
@@ -158,7 +159,8 @@ impl Keeper {
                     self.unanswered.remove(&id);
                     standing
                 }
-                // It took the call, and ended it in order: it knows no such question. One that is starting or ending breaks it off.
+                // A peer that accepts the call and closes it cleanly does not know the method. One that is starting or
+                // stopping aborts it instead.
                 Err(CallError::NoAnswer) => {
                     *self.unanswered.entry(id).or_default() += 1;
                     if !self.is_older(id) {
@@ -177,12 +179,12 @@ impl Keeper {
         known
     }
 
-    /// Whether this node's release does not know the question.
+    /// Returns whether a peer runs a release without this method.
     fn is_older(&self, id: NodeId) -> bool {
         self.unanswered.get(&id).is_some_and(|calls| *calls >= UNANSWERED)
     }
 
-    /// Tells the others where this node stands, if they do not know.
+    /// Reports this node's position to the peers that do not have it yet.
     async fn tell(&mut self) {
         if let Some(point) = self.inner.raft.watch_log_progress().get() {
             self.disk.term = self.disk.term.max(point.vote.leader_id.term);
@@ -196,8 +198,9 @@ impl Keeper {
         self.ask(&news).await;
     }
 
-    /// A disk that was put back counts as whole again once it has all that was known of it, and its node is no voter: it is
-    /// promoted like any other. A leader of an older release does not know to make it a learner.
+    /// Marks a rolled-back disk as intact once it has caught up to its former position and its node is not a voter. The
+    /// node is then promoted like any other. A leader of an older release does not demote it, so that condition is
+    /// waived.
     async fn forgive(&self) {
         let Memory::Rewound(known) = self.inner.standings.own() else { return };
         if self.standing.lacks(known) {
@@ -206,7 +209,7 @@ impl Keeper {
         let leader = self.inner.leadership.borrow().leader;
         let old_leader = leader.is_some_and(|leader| self.is_older(leader));
         if !self.votes() || old_leader {
-            // On disk before anybody promotes it.
+            // Persist this before the node can be promoted.
             self.inner.standings.vouch();
             if self.write().await {
                 info!("this node's disk is up to date again");
@@ -219,7 +222,7 @@ impl Keeper {
         membership(&self.inner).voter_ids().any(|id| id == self.inner.id)
     }
 
-    /// Whether what was heard is on disk.
+    /// Persists the known positions. Returns whether that succeeded.
     async fn write(&self) -> bool {
         self.inner.timers.retain(&others(&self.inner));
         let Some(notes) = self.inner.standings.notes.clone() else { return true };
@@ -233,7 +236,7 @@ impl Keeper {
             true => tokio::task::spawn_blocking(write).await.map_err(io::Error::other).flatten(),
             false => write(),
         };
-        written.inspect_err(|error| warn!(%error, "how far the nodes' disks have come is not written down")).is_ok()
+        written.inspect_err(|error| warn!(%error, "failed to save the nodes' log positions")).is_ok()
     }
 }
 
@@ -241,12 +244,13 @@ fn membership(inner: &Inner) -> Membership {
     inner.raft.server_metrics().borrow_watched().membership_config.membership().clone()
 }
 
-/// Who else holds the log, as far as it tells.
+/// Returns the other nodes in the Raft membership.
 fn others(inner: &Inner) -> BTreeSet<NodeId> {
     membership(inner).nodes().map(|(id, ())| *id).filter(|id| *id != inner.id).collect()
 }
 
-/// Who may know how far this node's disk has come: also who is remembered beside the log, which may be an older one.
+/// Returns the nodes that may know this node's position. That includes those recorded outside the log, which may have
+/// been rolled back.
 pub(crate) fn witnesses(inner: &Inner) -> BTreeSet<NodeId> {
     let mut all = inner.standings.holders();
     all.remove(&inner.id);
@@ -265,7 +269,7 @@ async fn call(inner: &Inner, to: NodeId, request: &[u8]) -> Result<Standing, Cal
 }
 
 impl Inner {
-    /// From now on this node takes part in elections, or does not.
+    /// Sets the state of this node's disk, which determines whether it takes part in elections.
     pub(crate) fn remember(&self, memory: Memory) {
         self.standings.set_own(memory);
     }

@@ -1,4 +1,4 @@
-//! Disks as others remember them.
+//! Tests rollback detection.
 
 use wal::{Key, KeyId, KeyRing, MemoryDisk};
 
@@ -9,7 +9,7 @@ const fn at(term: u64, index: u64) -> Standing {
     Standing { term, index }
 }
 
-/// Node 1 of these voters stands here; the others answer this.
+/// Verifies node 1 at position `disk`, given the voter sets and the peers' responses.
 fn check(disk: Standing, voters: &[&[u64]], answers: &[(u64, Standing)], expect: Option<Memory>) {
     let voters: Vec<_> = voters.iter().map(|set| set.iter().copied().map(NodeId).collect()).collect();
     let answers = answers.iter().map(|(id, known)| (NodeId(*id), *known)).collect();
@@ -17,22 +17,22 @@ fn check(disk: Standing, voters: &[&[u64]], answers: &[(u64, Standing)], expect:
 }
 
 #[test]
-fn a_disk_is_whole_once_enough_have_heard_of_nothing_more() {
+fn disk_is_intact_once_quorum_knows_nothing_later() {
     let whole = Some(Memory::Whole);
     check(at(3, 90), &[&[1, 2, 3]], &[], None);
     check(at(3, 90), &[&[1, 2, 3]], &[(2, at(3, 90))], whole);
     check(at(3, 90), &[&[1, 2, 3, 4, 5]], &[(2, at(1, 1))], None);
     check(at(3, 90), &[&[1, 2, 3, 4, 5]], &[(2, at(1, 1)), (5, at(0, 0))], whole);
-    // Who votes is not read yet; a new node has nothing to read.
+    // The voters have not been read yet. A new node has none to read.
     check(at(3, 90), &[], &[], None);
     check(at(0, 0), &[], &[], whole);
-    // While the voters change, a leader needs a majority of each set.
+    // During a voter change, a leader needs a majority of each set.
     check(at(3, 90), &[&[1, 2, 3], &[1, 4, 5]], &[(2, at(1, 1))], None);
     check(at(3, 90), &[&[1, 2, 3], &[1, 4, 5]], &[(2, at(1, 1)), (4, at(1, 1))], whole);
 }
 
 #[test]
-fn one_that_was_further_or_voted_later_is_rewound_whoever_says_so() {
+fn later_position_from_any_peer_means_rollback() {
     let rewound = |term, index| Some(Memory::Rewound(at(term, index)));
     check(at(3, 90), &[&[1, 2, 3]], &[(2, at(3, 91))], rewound(3, 91));
     check(at(3, 90), &[&[1, 2, 3]], &[(2, at(3, 50)), (3, at(4, 50))], rewound(4, 50));
@@ -54,7 +54,7 @@ impl Notes for Paper {
 }
 
 #[test]
-fn what_was_heard_only_grows_and_outlives_a_restart() {
+fn peer_positions_only_advance_and_survive_restart() {
     let paper = Arc::new(Paper::default());
     let standings = Standings::new(Some(paper.clone()));
     let say =
@@ -67,32 +67,32 @@ fn what_was_heard_only_grows_and_outlives_a_restart() {
     paper.write(&standings.record()).unwrap();
     let later = Standings::new(Some(paper.clone()));
     assert_eq!(say(&later, at(0, 0), false), at(4, 90));
-    assert!(!later.others.lock().contains_key(&NodeId(9)), "it is no member any more");
+    assert!(!later.others.lock().contains_key(&NodeId(9)), "it is no longer a member");
     paper.write(b"nonsense").unwrap();
     assert_eq!(say(&Standings::new(Some(paper)), at(0, 0), false), at(0, 0));
 }
 
 #[test]
-fn a_disk_is_judged_as_it_was_found_until_its_node_may_vote() {
+fn startup_position_counts_until_node_may_vote() {
     let paper = Arc::new(Paper::default());
     let start = |disk| {
         let standings = Standings::new(Some(paper.clone()));
         (standings.doubt(disk), standings)
     };
     assert_eq!(start(at(3, 90)).0, at(3, 90));
-    let (found, standings) = start(at(4, 120)); // it took entries, and ended before anybody vouched for it
+    let (found, standings) = start(at(4, 120)); // It accepted entries, and stopped before it was verified.
     assert_eq!(found, at(3, 90));
     standings.set_own(Memory::Rewound(at(4, 100)));
     paper.write(&standings.record()).unwrap();
     let (found, standings) = start(at(5, 200));
-    assert_eq!(found, at(3, 90), "up to date, and yet not forgiven");
+    assert_eq!(found, at(3, 90), "caught up, but not yet marked intact");
     standings.set_own(Memory::Whole);
     paper.write(&standings.record()).unwrap();
     assert_eq!(start(at(5, 200)).0, at(5, 200));
 }
 
 #[tokio::test]
-async fn a_received_snapshot_counts_before_the_log_has_moved_on_to_its_end() {
+async fn received_snapshot_counts_before_log_advances() {
     let media = Media::new(Arc::new(MemoryDisk::new(1)), KeyRing::new(KeyId(1), Key::new([7; 32])));
     let meta = wire::SnapshotMeta { last: Some(wire::LogId { term: 3, index: 90 }), ..Default::default() };
     let writer = media.snapshots().unwrap().begin(&codec::encode(&meta)).unwrap();
@@ -104,7 +104,7 @@ async fn a_received_snapshot_counts_before_the_log_has_moved_on_to_its_end() {
 }
 
 #[test]
-fn a_node_that_lost_its_log_votes_only_if_most_peers_confirm_that_it_promised_nothing() {
+fn node_without_log_votes_only_if_majority_confirms_no_promises() {
     let (nothing, promised) = (Standing::default(), Standing { term: 2, index: 40 });
     type Reports<'a> = &'a [(u64, Standing)];
     let cases: [(Reports<'_>, Option<Memory>); 4] = [

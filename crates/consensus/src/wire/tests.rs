@@ -1,4 +1,4 @@
-//! A stored sample of each message in each version: what was written once is read for ever.
+//! Stored samples of each message in each version, which must stay readable.
 
 use std::fmt::Debug;
 
@@ -15,12 +15,12 @@ fn unhex(text: &str) -> Vec<u8> {
     (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).expect("a sample is hex")).collect()
 }
 
-/// The sample reads as the message, and the message is still written so.
+/// Checks that the sample decodes to the message, and that the message still encodes to the sample.
 fn sample<T: Serialize + DeserializeOwned + PartialEq + Debug>(message: &T, version_1: &str) {
     assert_eq!(
         codec::decode::<T>(&unhex(version_1)).as_ref(),
         Ok(message),
-        "written is {}",
+        "the message encodes as {}",
         hex(&codec::encode(message))
     );
     assert_eq!(hex(&codec::encode(message)), version_1);
@@ -34,7 +34,7 @@ fn membership() -> Membership {
 }
 
 #[test]
-fn entries_are_read_for_ever() {
+fn entry_format_is_stable() {
     let entry = |payload| Entry { id: ID, payload };
     sample(&entry(Payload::Blank), "0103fb2c0100");
     sample(&entry(Payload::Command(Bytes::from_static(b"abc"))), "0103fb2c010103616263");
@@ -42,7 +42,7 @@ fn entries_are_read_for_ever() {
 }
 
 #[test]
-fn marks_are_read_for_ever() {
+fn vote_and_log_id_formats_are_stable() {
     sample(&ID, "0103fb2c01");
     sample(&VOTE, "01030201");
     sample(&vec![(2_u64, Standing { term: 3, index: 300 })], "01010203fb2c01");
@@ -51,7 +51,7 @@ fn marks_are_read_for_ever() {
 }
 
 #[test]
-fn raft_messages_are_read_for_ever() {
+fn raft_message_formats_are_stable() {
     let entries = vec![Entry { id: ID, payload: Payload::Blank }];
     let append = AppendRequest { vote: VOTE, previous: Some(ID), committed: None, entries };
     sample(&append, "010302010103fb2c01000103fb2c0100");
@@ -71,7 +71,7 @@ fn raft_messages_are_read_for_ever() {
 }
 
 #[test]
-fn forwarded_calls_are_read_for_ever() {
+fn forwarded_call_formats_are_stable() {
     sample(&ProposeResponse::Applied(300, Bytes::from_static(b"o")), "0100fb2c01016f");
     sample(&ProposeResponse::NotLeader(Some(2)), "01010102");
     sample(&ProposeResponse::Unknown("x".into()), "01020178");
@@ -84,7 +84,7 @@ fn forwarded_calls_are_read_for_ever() {
 }
 
 #[test]
-fn what_is_not_a_message_is_refused() {
+fn rejects_invalid_bytes() {
     for bytes in ["", "02", "0103fb2c01ff", "0103fb2c"] {
         assert!(codec::decode::<LogId>(&unhex(bytes)).is_err(), "{bytes:?}");
     }

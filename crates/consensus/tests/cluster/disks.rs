@@ -1,58 +1,58 @@
-//! Disks that are slow, full or left behind: what it costs their own node, and nobody else.
+//! Tests that slow, full or outdated disks affect only their own node.
 
 use wal::{Disk, Faults};
 
 use super::*;
 
-/// A disk that hardly works yet.
+/// Sync time of a barely working disk.
 const SLOW_SYNC: Duration = Duration::from_millis(500);
 
-/// Many elections' time, were there any.
+/// Long enough for many elections, if there were any.
 const WATCHED: Duration = Duration::from_secs(4);
 
 fn slow() -> Faults {
     let hook = |what: &'static str| {
         if what == "sync" {
-            // awaited: nothing, a slow disk is what this is
+            // awaited: nothing; this sleep simulates the slow disk.
             std::thread::sleep(SLOW_SYNC);
         }
     };
     Faults { hook: Some(Arc::new(hook)), ..Faults::default() }
 }
 
-/// Writes one after another until it is dropped; returns at the first that fails.
+/// Writes sequentially until dropped. Returns the first error.
 async fn write_on(node: &Node, from: u128, value: &str) -> store::WriteError {
     for request in from.. {
         if let Err(error) = node.propose(put(request, &format!("key/{request}"), value, vec![])).await {
             return error;
         }
     }
-    unreachable!("the requests do not end")
+    unreachable!("the request IDs never run out")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_disks_do_not_unseat_a_healthy_leader() {
+async fn slow_disks_do_not_depose_healthy_leader() {
     let cluster = Cluster::start(3).await;
-    let leader = &cluster.nodes[cluster.leader().expect("it was founded")];
+    let leader = &cluster.nodes[cluster.leader().expect("there is a leader")];
     let term = leader.leadership().borrow().term;
     cluster.disks.iter().for_each(|disk| disk.set_faults(slow()));
     let failed = tokio::time::timeout(WATCHED, write_on(leader, 0, "value")).await;
     assert!(failed.is_err(), "{failed:?}");
     let now = *leader.leadership().borrow();
-    assert_eq!((now.leader, now.term), (Some(leader.id()), term), "nobody else was elected");
+    assert_eq!((now.leader, now.term), (Some(leader.id()), term), "no other node was elected");
     assert!(value(leader, "key/0").await.is_some());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_that_was_away_for_longer_than_the_log_catches_up_while_writes_go_on() {
+async fn voter_behind_purged_log_catches_up_during_writes() {
     let config = Config { snapshot_entries: 100, entries_kept: 1, ..Config::default() };
     let cluster = Cluster::start_with(3, config).await;
-    let leader = &cluster.nodes[cluster.leader().expect("it was founded")];
+    let leader = &cluster.nodes[cluster.leader().expect("there is a leader")];
     let away = cluster.nodes.iter().find(|node| node.id() != leader.id()).expect("there are three");
     cluster.board.unplug(away.id());
     let writes = write_on(leader, 0, "value");
     tokio::pin!(writes);
-    // More than is kept of the log for a follower that is away.
+    // More than the log retains for an unreachable follower.
     let purged = wait(|| leader.status().snapshot > 500);
     tokio::select! {
         error = &mut writes => panic!("two of three are a quorum: {error}"),
@@ -69,32 +69,32 @@ async fn a_voter_that_was_away_for_longer_than_the_log_catches_up_while_writes_g
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_refuses_writes_and_reads_go_on_also_after_a_restart() {
+async fn full_disk_rejects_writes_but_serves_reads_across_restart() {
     let config = Config { snapshot_bytes: 100_000, entries_kept: 0, ..Config::default() };
     let cluster = Cluster::start_with(1, config.clone()).await;
     let (node, disk) = (&cluster.nodes[0], &cluster.disks[0]);
     disk.set_faults(Faults { capacity: Some(disk.used() + 1_000_000), ..Faults::default() });
     let failed = write_on(node, 0, &"x".repeat(20_000)).await;
     assert!(matches!(failed, store::WriteError::Full(_)), "{failed:?}");
-    assert!(value(node, "key/1").await.is_some(), "reads go on");
+    assert!(value(node, "key/1").await.is_some(), "reads still work");
     disk.kill();
     let disk = disk.restart();
     let node = start_on(&cluster.board, NodeId(1), &disk, config).await;
     wait_leader(&node).await;
-    assert!(value(&node, "key/1").await.is_some(), "so do they after a restart");
+    assert!(value(&node, "key/1").await.is_some(), "reads still work after a restart");
     let refused = write_on(&node, 1 << 64, &"x".repeat(20_000)).await;
     assert!(matches!(refused, store::WriteError::Full(_)), "{refused:?}");
     disk.set_faults(Faults::default());
     let written = async {
         while node.propose(put(2 << 64, "late", "value", vec![])).await.is_err() {
-            tokio::task::yield_now().await; // awaited: that the node notices the room
+            tokio::task::yield_now().await; // awaited: the node noticing the free space.
         }
     };
-    tokio::time::timeout(PATIENCE, written).await.expect("room is noticed");
+    tokio::time::timeout(PATIENCE, written).await.expect("the free space is noticed");
     assert!(disk.list().expect("live").iter().any(|name| name.starts_with("log-")));
 }
 
-/// A lone voter with 8 MB of free space beside what it has reserved.
+/// Starts a sole voter with 8 MB of free space in addition to its reserve.
 async fn small_disk() -> Cluster {
     let cluster = Cluster::start(1).await;
     let disk = &cluster.disks[0];
@@ -103,7 +103,7 @@ async fn small_disk() -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_that_fills_its_disk_is_compacted_and_no_write_fails() {
+async fn log_filling_disk_is_compacted_without_failed_writes() {
     let (cluster, value) = (small_disk().await, "x".repeat(500_000));
     for request in 0..60 {
         let written = cluster.nodes[0].propose(put(request, "one key", &value, vec![])).await;
@@ -112,7 +112,7 @@ async fn a_log_that_fills_its_disk_is_compacted_and_no_write_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn objects_that_fill_the_disk_can_be_deleted_and_then_writes_resume() {
+async fn writes_resume_after_deleting_objects_on_full_disk() {
     let cluster = small_disk().await;
     let node = &cluster.nodes[0];
     let failed = write_on(node, 0, &"x".repeat(500_000)).await;
@@ -126,7 +126,7 @@ async fn objects_that_fill_the_disk_can_be_deleted_and_then_writes_resume() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_that_does_not_fit_is_reported() {
+async fn reports_snapshot_that_does_not_fit() {
     let cluster = Cluster::start(1).await;
     cluster.disks[0].set_faults(Faults { capacity: Some(0), ..Faults::default() });
     let snapshot = tokio::time::timeout(PATIENCE, cluster.nodes[0].snapshot_now()).await.expect("it does not hang");

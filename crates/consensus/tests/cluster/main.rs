@@ -1,4 +1,4 @@
-//! Whole nodes in one process, in real time: the ways through which everything above uses this crate.
+//! Tests the crate's public API with complete nodes in one process, in real time.
 
 mod disks;
 mod rest;
@@ -18,7 +18,7 @@ use switchboard::Switchboard;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use wal::{Key, KeyId, KeyRing, MemoryDisk};
 
-/// How long any one thing may take on a busy machine.
+/// Generous timeout for loaded machines.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 struct Cluster {
@@ -40,10 +40,10 @@ impl Cluster {
             cluster.nodes.push(node);
         }
         let founder = &cluster.nodes[0];
-        founder.initialize().await.expect("an empty node founds a cluster");
+        founder.initialize().await.expect("an empty node bootstraps a cluster");
         wait_leader(founder).await;
         for id in 2..=count {
-            founder.add_learner(NodeId(id)).await.expect("the leader takes learners");
+            founder.add_learner(NodeId(id)).await.expect("the leader accepts learners");
         }
         wait(|| founder.status().followers.iter().filter(|follower| follower.caught_up).count() as u64 == count - 1)
             .await;
@@ -64,12 +64,12 @@ async fn start_node(board: &Switchboard, id: NodeId) -> Node {
 async fn start_on(board: &Switchboard, id: NodeId, disk: &MemoryDisk, config: Config) -> Node {
     let keys = KeyRing::new(KeyId(1), Key::new([7; 32]));
     let mut media = Media::new(Arc::new(disk.clone()), keys);
-    // Virtual time would run on while a thread syncs.
+    // Virtual time would keep advancing while a thread syncs.
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         media.syncing = Syncing::Simulated(Simulated { delay: Arc::new(|| Duration::from_millis(1)), bug: None });
     }
     let node = Node::start(id, config, media, board.line(id)).await;
-    let node = node.expect("the disk is a good start");
+    let node = node.expect("the node starts from its disk");
     board.plug(&node);
     node
 }
@@ -77,13 +77,13 @@ async fn start_on(board: &Switchboard, id: NodeId, disk: &MemoryDisk, config: Co
 async fn wait_leader(node: &Node) {
     let mut leadership = node.leadership();
     let led = leadership.wait_for(|now| now.own_first_entry_applied);
-    tokio::time::timeout(PATIENCE, led).await.expect("a leader in time").expect("the node lives");
+    tokio::time::timeout(PATIENCE, led).await.expect("a leader in time").expect("the node is running");
 }
 
 async fn wait(mut until: impl FnMut() -> bool) {
     let poll = async {
         while !until() {
-            // awaited: a predicate over several nodes' states, of which no single event tells.
+            // awaited: a predicate over several nodes' states, which no single event signals.
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
@@ -103,7 +103,7 @@ async fn value(node: &Node, key: &str) -> Option<Bytes> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_node_takes_writes_and_reads_the_newest() {
+async fn every_node_accepts_writes_and_reads_latest() {
     let cluster = Cluster::start(3).await;
     for round in 0..30_u128 {
         let writer = &cluster.nodes[(round % 3) as usize];
@@ -116,11 +116,11 @@ async fn every_node_takes_writes_and_reads_the_newest() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_is_a_storage_like_any_other() {
+async fn node_passes_storage_suite() {
     store::suite::run(|| async {
         let board = Switchboard::default();
         let node = start_node(&board, NodeId(1)).await;
-        node.initialize().await.expect("an empty node founds a cluster");
+        node.initialize().await.expect("an empty node bootstraps a cluster");
         wait_leader(&node).await;
         node
     })
@@ -128,7 +128,7 @@ async fn a_node_is_a_storage_like_any_other() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_repeated_request_is_applied_once() {
+async fn repeated_request_is_applied_once() {
     let cluster = Cluster::start(3).await;
     let command = put(7, "key", "value", vec![Guard::Absent("key".into())]);
     let first = cluster.nodes[1].propose(command.clone()).await.expect("a quorum");
@@ -137,9 +137,9 @@ async fn a_repeated_request_is_applied_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_go_on_when_the_leader_is_gone_and_its_term_is_fenced() {
+async fn writes_continue_after_leader_loss_and_old_term_is_fenced() {
     let cluster = Cluster::start(3).await;
-    let old = cluster.leader().expect("it was founded");
+    let old = cluster.leader().expect("there is a leader");
     let old_term = cluster.nodes[old].leadership().borrow().term;
     cluster.board.unplug(cluster.nodes[old].id());
     let survivor = &cluster.nodes[(old + 1) % 3];
@@ -150,17 +150,17 @@ async fn writes_go_on_when_the_leader_is_gone_and_its_term_is_fenced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_signs_of_life_arrive_leads_by_them() {
+async fn heartbeat_datagrams_keep_leader_in_place() {
     let cluster = Cluster::start(3).await;
     let began = cluster.board.pulses.load(Ordering::Relaxed);
-    // Two a second go out where nobody says that they arrive: then this takes longer than patience lasts.
+    // Without confirmations only two per second are sent, and this wait would time out.
     wait(|| cluster.board.pulses.load(Ordering::Relaxed) > began + 45).await;
     let terms: BTreeSet<_> = cluster.nodes.iter().map(|node| node.leadership().borrow().term).collect();
-    assert_eq!(terms.len(), 1, "nobody campaigns: {terms:?}");
+    assert_eq!(terms.len(), 1, "no node campaigns: {terms:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_without_quorum_reads_nothing_linearizable_but_has_its_own_state() {
+async fn node_without_quorum_serves_only_stale_reads() {
     let cluster = Cluster::start(3).await;
     cluster.nodes[2].propose(put(1, "key", "value", vec![])).await.expect("a quorum");
     let alone = &cluster.nodes[2];
@@ -168,14 +168,14 @@ async fn a_node_without_quorum_reads_nothing_linearizable_but_has_its_own_state(
     wait(|| alone.behind().is_some()).await;
     let refused = alone.read(Freshness::Linearizable).await;
     assert!(matches!(refused, Err(store::ReadError::NoQuorum(_))), "{refused:?}");
-    let stale = alone.read(Freshness::Any).await.expect("its own state needs nobody");
+    let stale = alone.read(Freshness::Any).await.expect("a stale read needs no quorum");
     assert!(stale.get("key").is_some());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_shuts_down_hands_over_first() {
+async fn leader_transfers_leadership_on_shutdown() {
     let mut cluster = Cluster::start(3).await;
-    let old = cluster.leader().expect("it was founded");
+    let old = cluster.leader().expect("there is a leader");
     let leaving = cluster.nodes.swap_remove(old);
     let began = std::time::Instant::now();
     leaving.shutdown().await;
@@ -186,7 +186,7 @@ async fn a_leader_that_shuts_down_hands_over_first() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_writers_at_once_all_get_their_own_outcome() {
+async fn concurrent_writers_get_their_own_outcomes() {
     let cluster = Arc::new(Cluster::start(3).await);
     let mut writers = tokio::task::JoinSet::new();
     for writer in 0..64_u128 {
@@ -207,9 +207,9 @@ async fn many_writers_at_once_all_get_their_own_outcome() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removed_voter_is_asked_no_more() {
+async fn removed_voter_is_not_needed_for_quorum() {
     let cluster = Cluster::start(3).await;
-    let leader = cluster.leader().expect("it was founded");
+    let leader = cluster.leader().expect("there is a leader");
     let gone = cluster.nodes[(leader + 1) % 3].id();
     cluster.nodes[leader].remove(gone).await.expect("two remain");
     let status = cluster.nodes[leader].status();
@@ -217,12 +217,12 @@ async fn a_removed_voter_is_asked_no_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_after_a_rest_does_not_wait_for_the_leaders_next_call() {
+async fn write_after_idle_does_not_wait_for_next_heartbeat_rpc() {
     let cluster = Cluster::start(3).await;
     for turn in 0..12 {
-        // awaited: the ends of rests in virtual time, which lie all over the second between two calls
+        // awaited: idle periods in virtual time, whose ends are spread over the second between two heartbeat RPCs.
         tokio::time::sleep(Duration::from_millis(3170)).await;
-        assert!(cluster.nodes.iter().all(|node| node.behind().is_none()), "rest {turn} looks like a lost quorum");
+        assert!(cluster.nodes.iter().all(|node| node.behind().is_none()), "idle period {turn} looks like a lost quorum");
         let began = tokio::time::Instant::now();
         cluster.nodes[turn % 3].propose(put(turn as u128, "key", "value", vec![])).await.expect("a quorum");
         assert!(began.elapsed() < Duration::from_millis(40), "write {turn} took {:?}", began.elapsed());
@@ -230,7 +230,7 @@ async fn a_write_after_a_rest_does_not_wait_for_the_leaders_next_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_change_after_a_rest_whenever_it_ends() {
+async fn membership_changes_succeed_after_any_idle_period() {
     let cluster = Cluster::start(3).await;
     let leader = &cluster.nodes[cluster.leader().expect("a leader")];
     // awaited: as above
@@ -247,9 +247,9 @@ async fn members_change_after_a_rest_whenever_it_ends() {
 }
 
 #[tokio::test]
-async fn a_voter_removed_while_it_was_away_hides_its_state_until_it_has_caught_up() {
+async fn voter_removed_while_down_hides_state_until_caught_up() {
     let cluster = Cluster::start(3).await;
-    let leader = &cluster.nodes[cluster.leader().expect("it was founded")];
+    let leader = &cluster.nodes[cluster.leader().expect("there is a leader")];
     let away = cluster.nodes.iter().find(|node| node.id() != leader.id()).expect("there are three");
     away.propose(put(1, "old", "value", vec![])).await.unwrap();
     cluster.board.unplug(away.id());

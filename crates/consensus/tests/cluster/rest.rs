@@ -1,4 +1,4 @@
-//! A leader that nobody needs, on virtual time.
+//! Tests an idle leader, in virtual time.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -9,7 +9,7 @@ use super::{Cluster, put};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Lets time pass, in which the leader stays who it is.
+/// Lets time pass and asserts that the leader does not change.
 async fn led_for(cluster: &Cluster, time: Duration) {
     let mut leadership = cluster.nodes[1].leadership();
     leadership.mark_unchanged();
@@ -24,7 +24,7 @@ async fn rested() -> Cluster {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_shows_itself_oftener_while_it_is_needed() {
+async fn leader_sends_more_heartbeats_while_active() {
     let cluster = rested().await;
     let taken = || cluster.board.pulses.swap(0, Ordering::Relaxed);
     taken();
@@ -40,7 +40,7 @@ async fn a_leader_shows_itself_oftener_while_it_is_needed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_writes_does_not_wait_longer_for_a_leader_that_died_at_rest() {
+async fn write_ends_idle_lease_of_dead_leader() {
     for (writer, later) in [(1, 0), (2, 0), (1, 100), (2, 200), (1, 500), (2, 700)] {
         let cluster = rested().await;
         cluster.board.unplug(cluster.nodes[0].id());
@@ -53,7 +53,7 @@ async fn who_writes_does_not_wait_longer_for_a_leader_that_died_at_rest() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_nobody_needs_is_replaced_within_a_second() {
+async fn idle_leader_is_replaced_within_a_second() {
     let cluster = rested().await;
     let (old, mut leadership) = (cluster.nodes[0].id(), cluster.nodes[1].leadership());
     cluster.board.unplug(old);

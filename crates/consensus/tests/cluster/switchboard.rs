@@ -1,4 +1,4 @@
-//! A network within one process: [`net::Dial`] over in-memory pipes. Main type: [`Switchboard`].
+//! An in-process network: [`net::Dial`] over in-memory pipes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +13,7 @@ use net_cluster::{Caller, Channel, Dial, DialError, Method, NodeId, Protocol, Ro
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// Bytes under way in one direction of a channel.
+/// Buffer size of each direction of a channel.
 const PIPE: usize = 1 << 20;
 
 type Services = BTreeMap<(NodeId, u8), Arc<dyn Serve>>;
@@ -23,11 +23,11 @@ type Services = BTreeMap<(NodeId, u8), Arc<dyn Serve>>;
 pub(crate) struct Switchboard {
     services: Arc<Mutex<Services>>,
     plugged: watch::Sender<BTreeSet<NodeId>>,
-    /// How many signs of life arrived.
+    /// Number of heartbeat datagrams delivered.
     pub(crate) pulses: Arc<AtomicUsize>,
 }
 
-/// One node's line.
+/// One node's connection to the switchboard.
 struct Line {
     board: Switchboard,
     from: NodeId,
@@ -41,7 +41,7 @@ impl Switchboard {
         self.plugged.send_modify(|ids| _ = ids.insert(node.id()));
     }
 
-    /// Nobody reaches it from now on, and what is under way breaks off.
+    /// Makes a node unreachable and aborts its open channels.
     pub(crate) fn unplug(&self, id: NodeId) {
         self.services.lock().retain(|(of, _), _| *of != id);
         self.plugged.send_modify(|ids| _ = ids.remove(&id));
@@ -68,7 +68,7 @@ impl Dial for Line {
     fn open(&self, to: NodeId, protocol: Protocol, method: Method) -> BoxFuture<'_, Result<Channel, DialError>> {
         let service = {
             let services = self.board.services.lock();
-            // A node that is unplugged reaches nobody.
+            // An unplugged node cannot reach any other.
             let plugged = services.contains_key(&(self.from, protocol as u8));
             services.get(&(to, protocol as u8)).filter(|_| plugged).cloned()
         };

@@ -1,4 +1,4 @@
-//! Attachments as a table: who uses a volume where, and what its nodes say.
+//! Table-driven tests of attaching and detaching, by pod placement and node status.
 
 use super::*;
 use crate::world::World;
@@ -47,7 +47,7 @@ fn told(world: &World) -> Vec<String> {
 }
 
 #[test]
-fn a_volume_is_attached_where_a_pod_wants_it() {
+fn attaches_volume_to_pods_node() {
     let name = attachment_name("h", "d", "n1");
     let create = format!("create volumeattachments {name}");
     let check = |world: World, expect: &[&str]| assert_eq!(told(&world), expect);
@@ -83,7 +83,7 @@ fn a_volume_is_attached_where_a_pod_wants_it() {
 }
 
 #[test]
-fn a_volume_is_detached_once_its_node_is_done() {
+fn detaches_volume_after_unmount() {
     let check = |node: Value, at: i64, since: Option<&str>, expect: &[&str]| {
         let mut one = attachment("n1", true);
         if let Some(since) = since {
@@ -110,7 +110,7 @@ fn a_volume_is_detached_once_its_node_is_done() {
 }
 
 #[test]
-fn a_node_is_told_what_it_may_mount() {
+fn updates_volumes_attached() {
     let check = |attached: bool, phase: &str, before: bool, expect: usize| {
         let world = world(&["ReadWriteOnce"])
             .with(&VOLUME_ATTACHMENT, "", &attachment_name("h", "d", "n1"), attachment("n1", attached))
@@ -126,7 +126,7 @@ fn a_node_is_told_what_it_may_mount() {
 }
 
 #[test]
-fn a_pod_that_goes_concerns_what_its_silent_node_is_told() {
+fn pod_deletion_enqueues_unreachable_node() {
     let world = world(&["ReadWriteOnce"]);
     let keys = |old: Option<Value>, new: Option<Value>| world.woken(&CONTROLLER, &POD, "n", "p", old, new);
     let both = [Key::new("", "v"), Key::new(OF_NODE, "n1")];
@@ -136,7 +136,7 @@ fn a_pod_that_goes_concerns_what_its_silent_node_is_told() {
 }
 
 #[test]
-fn an_attachment_that_another_client_created_is_left_alone() {
+fn ignores_foreign_attachments() {
     let foreign = |world: World| world.with(&VOLUME_ATTACHMENT, "", "va-1", attachment("n1", true));
     assert!(told(&foreign(World::default())).is_empty());
     assert!(told(&foreign(world(&["ReadWriteOnce"]))).is_empty());

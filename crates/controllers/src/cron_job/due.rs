@@ -1,5 +1,5 @@
-//! Which times of a schedule count: those since the last Job, or since the CronJob was made. Main functions: [`last`],
-//! [`next`]. Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/#starting-deadline>.
+//! Computes the scheduled times since the last Job, or since the CronJob was created.
+//! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/#starting-deadline>.
 
 use api::{cron::Schedule, meta};
 use jiff::{SignedDuration, Timestamp};
@@ -7,27 +7,28 @@ use serde_json::Value;
 
 use super::time;
 
-/// Times missed above which people are told.
+/// More missed start times than this cause a warning Event.
 const MANY: i64 = 100;
 
-/// Times looked at one by one at most; as many as a day has minutes, several times over.
+/// The maximum number of scheduled times to iterate over: several days' worth of minutes.
 const STEPS: usize = 10_000;
 
-/// Two times of a schedule are the same.
+/// The error for a schedule whose consecutive times are equal.
 const NO_DISTANCE: &str = "time difference between two schedules is less than 1 second";
 
-/// What lies between a time and now.
+/// The scheduled times between an earlier time and now.
 struct Missed {
-    /// The newest time that has come.
+    /// The most recent scheduled time.
     last: Option<Timestamp>,
-    /// How many came, roughly.
+    /// The approximate number of scheduled times.
     count: i64,
 }
 
-/// The newest time that has come since the last Job, and whether many have; none before the deadline counts.
+/// Returns the most recent scheduled time since the last Job, and whether too many were missed. Ignores times before
+/// the starting deadline.
 ///
 /// # Errors
-/// The schedule makes no sense.
+/// Fails if the schedule is invalid.
 pub(super) fn last(
     cron_job: &Value,
     scheduled: Option<Timestamp>,
@@ -40,7 +41,7 @@ pub(super) fn last(
     Ok(missed.last.map(|last| (last, missed.count > MANY)))
 }
 
-/// When to look again.
+/// Returns when to reconcile next.
 pub(super) fn next(cron_job: &Value, schedule: &Schedule, now: Timestamp) -> Option<Timestamp> {
     let scheduled = cron_job.get("status").and_then(|status| time(status, "lastScheduleTime"));
     let earliest = since(cron_job, scheduled);
@@ -52,7 +53,7 @@ pub(super) fn next(cron_job: &Value, schedule: &Schedule, now: Timestamp) -> Opt
     schedule.next(from)
 }
 
-/// Whether a time lies too far back to be made up for.
+/// Returns whether `at` is past the starting deadline.
 pub(super) fn is_too_late(cron_job: &Value, at: Timestamp, now: Timestamp) -> bool {
     deadline(cron_job).is_some_and(|deadline| at < back(now, deadline))
 }
@@ -84,7 +85,8 @@ fn missed(earliest: Timestamp, schedule: &Schedule, now: Timestamp) -> Result<Mi
     if distance < 1 {
         return Err(NO_DISTANCE);
     }
-    // As if all were as far apart as the first two, and one less, so that the rest are few, however long it was.
+    // Estimate from the first interval and skip ahead to one interval short of now, so few steps remain however long
+    // the gap was.
     let count = now.duration_since(first).as_secs() / distance + 1;
     let from = first.saturating_add(SignedDuration::from_secs((count - 2) * distance)).unwrap_or(now);
     let times = std::iter::successors(schedule.next(from), |time| schedule.next(*time));

@@ -1,4 +1,4 @@
-//! CronJobs through time: when Jobs are made, and what the status tells.
+//! Tests when CronJobs create Jobs and what their status reports.
 
 use super::*;
 use crate::world::World;
@@ -11,11 +11,11 @@ fn key() -> Key {
     Key::new("n", "c")
 }
 
-/// A CronJob made at midnight, with these fields.
+/// Returns a world with a CronJob created at midnight, with `change` merged into its spec.
 fn world(change: &Value) -> World {
     let pods = json!({ "restartPolicy": "Never", "containers": [{ "name": "c", "image": "a:1" }] });
     let mut spec = json!({ "schedule": "0 * * * *", "jobTemplate": { "spec": { "template": { "spec": pods } } } });
-    api::patch::merge(&mut spec, change.to_string().as_bytes()).expect("a sound change");
+    api::patch::merge(&mut spec, change.to_string().as_bytes()).expect("a valid patch");
     let mut world = World::default().at(at("2026-01-01T00:00:00Z"));
     world.create(&CRON_JOB, "n", json!({ "metadata": { "name": "c" }, "spec": spec }));
     world
@@ -29,7 +29,7 @@ fn status(world: &World) -> Value {
     world.object(&CRON_JOB, "n", "c")["status"].clone()
 }
 
-/// What is told by the news of one run, then of another.
+/// Reconciles twice and returns the Events.
 fn step(world: &mut World) -> Vec<String> {
     let mut told = world.step(&CONTROLLER, &key());
     told.extend(world.step(&CONTROLLER, &key()));
@@ -44,11 +44,11 @@ fn finish(world: &mut World, name: &str, condition: &str) {
     });
 }
 
-/// Minutes since 1970 at 01:00 of that day.
+/// Minutes since the Unix epoch at 01:00 on the test day.
 const ONE: i64 = 29_453_820;
 
 #[test]
-fn a_job_is_made_when_its_time_has_come_and_followed_to_its_end() {
+fn creates_job_on_schedule_and_tracks_it() {
     let mut world = world(&json!({}));
     assert_eq!(world.told(&CONTROLLER, &key()), Vec::<String>::new());
     let wake = world.plan(&CONTROLLER, &key()).wake_at.expect("it waits");
@@ -72,7 +72,7 @@ fn a_job_is_made_when_its_time_has_come_and_followed_to_its_end() {
 }
 
 #[test]
-fn times_missed_are_made_up_for_once_unless_too_late() {
+fn catches_up_once_within_deadline() {
     let check = |spec: Value, now: &str, made: usize, expect: &[&str]| {
         let mut world = world(&spec).at(at(now));
         assert_eq!(step(&mut world), expect, "{spec} {now}");
@@ -91,7 +91,7 @@ fn times_missed_are_made_up_for_once_unless_too_late() {
 }
 
 #[test]
-fn a_job_that_runs_is_left_waited_for_or_replaced() {
+fn applies_concurrency_policy() {
     let check = |policy: &str, names: &[i64], expect: &str| {
         let mut world = world(&json!({ "concurrencyPolicy": policy })).at(at("2026-01-01T01:00:00Z"));
         step(&mut world);
@@ -109,7 +109,7 @@ fn a_job_that_runs_is_left_waited_for_or_replaced() {
 }
 
 #[test]
-fn the_oldest_that_ended_go() {
+fn prunes_oldest_finished_jobs() {
     let mut world = world(&json!({ "successfulJobsHistoryLimit": 1, "failedJobsHistoryLimit": 0 }));
     let owner = json!([{ "kind": "CronJob", "apiVersion": "batch/v1", "name": "c", "uid": "u-c", "controller": true }]);
     let ended = |start: &str, condition: &str| {
@@ -125,7 +125,7 @@ fn the_oldest_that_ended_go() {
 }
 
 #[test]
-fn strangers_and_the_missing_are_told_of() {
+fn reports_unexpected_and_missing_jobs() {
     let mut world = world(&json!({})).at(at("2026-01-01T01:00:00Z"));
     step(&mut world);
     world = world.without(&JOB, "n", &format!("c-{ONE}"));
@@ -140,7 +140,7 @@ fn strangers_and_the_missing_are_told_of() {
 }
 
 #[test]
-fn times_are_by_the_clocks_of_the_zone() {
+fn schedules_in_time_zone() {
     let mut world = world(&json!({ "schedule": "0 9 * * *", "timeZone": "Europe/Berlin" }));
     world = world.at(at("2026-01-01T08:00:00Z"));
     step(&mut world);

@@ -1,4 +1,4 @@
-//! What each node lacks, and what it has too much of. Main function: [`Daemons::plan`].
+//! Creates missing daemon pods and deletes excess ones.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/daemonset/>.
 
 use api::{
@@ -19,19 +19,19 @@ use crate::{
     workload::{News, batch, end_pod, fresh_name, ready_since, sooner, without_made_name},
 };
 
-/// Pods made, and pods ended, in one run at most, as upstream.
+/// The maximum number of creations, and of deletions, per run. Same as upstream.
 const BURST: usize = 250;
 
-/// Wait before the second pod in a row that failed is replaced; it doubles each time.
+/// The delay before replacing the second consecutive failed pod. It doubles with each failure.
 const BACK_OFF: SignedDuration = SignedDuration::from_secs(1);
 
-/// The longest wait, as upstream. A pod that lived for twice as long is the first again.
+/// The maximum backoff, as upstream. The backoff resets after a pod has lived twice this long.
 const BACK_OFF_MAX: SignedDuration = SignedDuration::from_mins(15);
 
-/// Pods to make and to end.
+/// The pods to create and delete.
 #[derive(Default)]
 pub(super) struct Wanted<'a> {
-    /// Nodes that get a pod, and how many failed there one after the other.
+    /// The nodes that need a pod, each with its count of consecutive failures.
     pub(super) made: Vec<(&'a str, u32)>,
     pub(super) ended: Vec<&'a Object>,
     news: Vec<News>,
@@ -45,7 +45,7 @@ impl Wanted<'_> {
 }
 
 impl<'a> Daemons<'a> {
-    /// What to do, and when to look again.
+    /// Plans the pod changes and the next wake-up.
     pub(super) fn plan(&self) -> Plan {
         let mut wanted = Wanted::default();
         for (node, wish) in &self.nodes {
@@ -60,7 +60,7 @@ impl<'a> Daemons<'a> {
         self.carry_out(&wanted, wake_at)
     }
 
-    /// Pods that wait for a node that is not there.
+    /// Returns the unbound pods whose target node does not exist.
     fn stranded(&self) -> impl Iterator<Item = &Object> {
         let gone = self.pods.iter().filter(|(node, _)| !self.nodes.contains_key(*node)).flat_map(|(_, pods)| pods);
         gone.filter(|pod| text(pod, "/spec/nodeName").is_empty() && !meta::is_being_deleted(pod))
@@ -75,7 +75,7 @@ impl<'a> Daemons<'a> {
         }
     }
 
-    /// One pod that has not ended stays; with surge, two of different templates may.
+    /// Keeps one non-terminal pod on the node. With surge, keeps up to two with different templates.
     fn look_after<'s>(&'s self, node: &'s str, wish: Wish, wanted: &mut Wanted<'s>) {
         let mut living = Vec::new();
         let mut replaced = None;
@@ -104,7 +104,7 @@ impl<'a> Daemons<'a> {
         }
     }
 
-    /// Ends a pod that failed, once it has been left for long enough. Its successor is told how many failed before it.
+    /// Deletes a failed pod once its backoff has passed. Returns the failure count for its replacement.
     fn failed<'s>(&'s self, node: &str, pod: &'s Object, wanted: &mut Wanted<'s>) -> Option<u32> {
         let born = meta::parse_time(meta::creation_timestamp(pod)).unwrap_or(self.now);
         let is_first = self.now.duration_since(born) > BACK_OFF_MAX.saturating_mul(2);
@@ -121,8 +121,8 @@ impl<'a> Daemons<'a> {
         Some(failures.saturating_add(1))
     }
 
-    /// Of several pods the oldest of the present template stays, and the oldest other one while that serves and the new one
-    /// does not yet.
+    /// Keeps the oldest up-to-date pod. Also keeps the oldest outdated pod while it is ready and the new one is not yet
+    /// available.
     fn prune<'s>(&'s self, several: &[&'s Object], wanted: &mut Wanted<'s>) {
         let is_new = |pod: &&&Object| meta::label(pod, HASH_LABEL) == Some(self.hash);
         let (mut new, mut old) = (None, None);
@@ -169,7 +169,7 @@ impl<'a> Daemons<'a> {
     }
 }
 
-/// How long a pod is left that failed after so many others.
+/// Returns the backoff for a pod that failed after `failures` earlier ones.
 fn wait(failures: u32) -> SignedDuration {
     match failures {
         0 => SignedDuration::ZERO,

@@ -1,4 +1,4 @@
-//! Which nodes a DaemonSet means, and the pods it has on each. Main type: [`Daemons`].
+//! Computes which nodes are eligible for a DaemonSet, and groups its pods by node.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/daemonset/#how-daemon-pods-are-scheduled>.
 
 use std::collections::BTreeMap;
@@ -19,25 +19,25 @@ use serde_json::{Value, json};
 use super::{HASH_LABEL, pods};
 use crate::{View, view::Object, workload::available_at};
 
-/// A set, its nodes and pods as one run sees them.
+/// A DaemonSet with its nodes and pods, for one run.
 pub(super) struct Daemons<'a> {
     pub(super) view: &'a dyn View,
     pub(super) set: &'a Value,
     pub(super) now: Timestamp,
-    /// Hash of the present template.
+    /// The hash of the current template.
     pub(super) hash: &'a str,
-    /// What the set wants of each node there is.
+    /// The eligibility of every node.
     pub(super) nodes: BTreeMap<String, Wish>,
-    /// Its pods by node, those first that are bound, then by age. What ended and is being deleted is left out.
+    /// The pods by node: bound pods first, then by age. Excludes terminal pods that are being deleted.
     pub(super) pods: BTreeMap<String, Vec<Object>>,
 }
 
-/// What a set wants of a node.
+/// Whether a node should run, or may keep, a daemon pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Wish {
-    /// A pod is to run there.
+    /// A pod should run on the node.
     pub(super) runs: bool,
-    /// A pod that runs there may stay.
+    /// An existing pod may keep running on the node.
     pub(super) stays: bool,
 }
 
@@ -58,34 +58,34 @@ impl<'a> Daemons<'a> {
         Self { view, set, now, hash, nodes: wishes(view, set), pods }
     }
 
-    /// The set's pods on a node.
+    /// Returns the set's pods on a node.
     pub(super) fn on(&self, node: &str) -> &[Object] {
         self.pods.get(node).map_or(&[], Vec::as_slice)
     }
 
-    /// How many nodes are to run a pod.
+    /// Returns the number of nodes that should run a pod.
     pub(super) fn wanted(&self) -> i64 {
         i64::try_from(self.nodes.values().filter(|wish| wish.runs).count()).unwrap_or(i64::MAX)
     }
 
-    /// Whether a pod has been ready for long enough.
+    /// Returns whether a pod has been ready for `minReadySeconds`.
     pub(super) fn is_available(&self, pod: &Value) -> bool {
         self.available_at(pod).is_some_and(|at| at <= self.now)
     }
 
-    /// When it will have been.
+    /// Returns when the pod becomes available.
     pub(super) fn available_at(&self, pod: &Value) -> Option<Timestamp> {
         available_at(pod, count(self.set, "/spec/minReadySeconds"))
     }
 
-    /// Whether a pod is of the present template; those of old clients are told by a number.
+    /// Returns whether a pod has the current template. Pods from old clients are matched by template generation.
     pub(super) fn is_new(&self, pod: &Value) -> bool {
         let number = meta::label(pod, pods::GENERATION_LABEL);
         !self.hash.is_empty() && meta::label(pod, HASH_LABEL) == Some(self.hash)
             || number.is_some() && number == meta::annotation(self.set, api::kinds::daemon_set::TEMPLATE_GENERATION)
     }
 
-    /// Pods above what is wanted, and below it, that a rollout may bring, of so many nodes.
+    /// Returns `maxSurge` and `maxUnavailable` for this number of nodes.
     pub(super) fn bounds(&self, nodes: i64) -> (i64, i64) {
         let zero = Value::from(0);
         let of = |field: &str| {
@@ -98,18 +98,18 @@ impl<'a> Daemons<'a> {
         }
     }
 
-    /// Whether old pods are replaced by themselves.
+    /// Returns whether the update strategy is `RollingUpdate`.
     pub(super) fn is_rolling(&self) -> bool {
         text(self.set, "/spec/updateStrategy/type") == "RollingUpdate"
     }
 
-    /// Whether a new pod may run beside the old one.
+    /// Returns whether a new pod may run alongside the old one.
     pub(super) fn surges(&self) -> bool {
         self.is_rolling() && self.bounds(1).0 > 0
     }
 }
 
-/// The node that a pod is on, or is to be bound to.
+/// Returns the node that a pod is bound to or targets.
 fn target(pod: &Value) -> &str {
     match text(pod, "/spec/nodeName") {
         "" => named(pod).unwrap_or_default(),
@@ -117,7 +117,7 @@ fn target(pod: &Value) -> &str {
     }
 }
 
-/// The one node that a pod's affinity names.
+/// Returns the single node that a pod's affinity names.
 fn named(pod: &Value) -> Option<&str> {
     let terms = items(pod, pods::TERMS);
     let fields = terms.iter().flat_map(|term| items(term, "/matchFields"));
@@ -128,7 +128,7 @@ fn named(pod: &Value) -> Option<&str> {
     })
 }
 
-/// What a set wants of each node, as placing would judge its pod. A template that cannot be read wants nothing.
+/// Evaluates every node with the scheduler's predicates. An unparsable template yields no nodes.
 fn wishes(view: &dyn View, set: &Value) -> BTreeMap<String, Wish> {
     let template = pods::tolerant(set);
     let pod = json!({ "metadata": { "namespace": meta::namespace(set) }, "spec": template.get("spec") });

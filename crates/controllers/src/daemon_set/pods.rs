@@ -1,4 +1,4 @@
-//! The pods of a DaemonSet: each for one node, and bearing what befalls nodes. Main functions: [`tolerant`], [`make`].
+//! Builds daemon pods. Each is pinned to one node and tolerates the node condition taints.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/daemonset/#taints-and-tolerations>.
 
 use api::{
@@ -13,18 +13,18 @@ use serde_json::{Value, json};
 use super::{HASH_LABEL, nodes::Daemons};
 use crate::{Action, workload::pod_of};
 
-/// Where a pod's affinity names its node.
+/// JSON pointer to the affinity terms that name a pod's node.
 pub(super) const TERMS: &str =
     "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
 
-/// Label of a pod: which of the set's templates it has, counted.
+/// Pod label: the generation of the set's template.
 pub(super) const GENERATION_LABEL: &str = "pod-template-generation";
 
-/// Annotation of a pod that took the place of one that failed: how many did so one after the other. What waits between
-/// them is worked out from it, so that any leader waits the same.
+/// Annotation on a replacement pod: the number of consecutive failures before it. The backoff is derived from it, so it
+/// survives leader changes.
 pub(super) const FAILURES: &str = "mesh.dev/daemon-failures";
 
-/// Taints that daemons bear, and whether that is for those on the host's network only.
+/// The taints that daemon pods tolerate: key, effect, and whether only host network pods do.
 const BORNE: &[(&str, &str, bool)] = &[
     ("node.kubernetes.io/not-ready", "NoExecute", false),
     ("node.kubernetes.io/unreachable", "NoExecute", false),
@@ -35,7 +35,7 @@ const BORNE: &[(&str, &str, bool)] = &[
     ("node.kubernetes.io/network-unavailable", "NoSchedule", true),
 ];
 
-/// A set's template with what daemons bear.
+/// Returns the set's template with the default tolerations added.
 pub(super) fn tolerant(set: &Value) -> Value {
     let mut template = set.pointer("/spec/template").cloned().unwrap_or_else(|| json!({}));
     let on_host = is_true(&template, "/spec/hostNetwork");
@@ -57,7 +57,7 @@ pub(super) fn tolerant(set: &Value) -> Value {
     template
 }
 
-/// A pod for a node, in the place of so many that failed.
+/// Creates a pod for `node` after `failures` consecutive failures.
 pub(super) fn make(daemons: &Daemons<'_>, name: String, node: &str, failures: u32) -> Action {
     let mut template = tolerant(daemons.set);
     if let Some(metadata) = child(&mut template, "metadata") {
@@ -77,7 +77,7 @@ pub(super) fn make(daemons: &Daemons<'_>, name: String, node: &str, failures: u3
     pod_of(daemons.set, &template, name)
 }
 
-/// How many pods failed one after the other before this one.
+/// Returns the number of consecutive failures before this pod.
 pub(super) fn failures(pod: &Value) -> u32 {
     meta::annotation(pod, FAILURES).and_then(|number| number.parse().ok()).unwrap_or_default()
 }

@@ -1,22 +1,22 @@
-//! Replaces pods of old templates, node by node. Main function: [`Daemons::roll`].
+//! Rolling updates of DaemonSets.
 //! Spec: <https://kubernetes.io/docs/tasks/manage-daemon/update-daemon-set/>.
 //!
-//! Without surge the old pod goes first, while no more than `maxUnavailable` nodes are without one that is available; with
-//! surge the new one comes first, on at most `maxSurge` nodes at a time. An old pod that is not available is no loss.
+//! Without surge, the old pod is deleted first, and at most `maxUnavailable` nodes lack an available pod. With surge,
+//! the new pod is created first, on at most `maxSurge` nodes at a time. An unavailable old pod is replaced at once.
 
 use api::meta;
 
 use super::{manage::Wanted, nodes::Daemons};
 use crate::view::Object;
 
-/// The pods on one node that are not on their way out: one of the present template and one other, at most.
+/// The non-terminating pods on one node: at most one up-to-date pod and one outdated pod.
 struct Pair<'a> {
     new: Option<&'a Object>,
     old: Option<&'a Object>,
 }
 
 impl Daemons<'_> {
-    /// Decides which old pods go, and which nodes get a second pod.
+    /// Selects the old pods to delete and the nodes that get a surge pod.
     pub(super) fn roll<'s>(&'s self, wanted: &mut Wanted<'s>) {
         let (surge, unavailable) = self.bounds(self.wanted());
         let limit = |bound: i64| usize::try_from(bound).unwrap_or_default();
@@ -27,7 +27,8 @@ impl Daemons<'_> {
         }
     }
 
-    /// Nodes that have pods or should; `None` where a node has several alike, which is for another run to prune.
+    /// Iterates over the nodes that have or need pods. Yields `None` for a node with duplicates, which a later run
+    /// prunes.
     fn pairs(&self) -> impl Iterator<Item = (&str, Option<Pair<'_>>)> {
         let bare = self.nodes.iter().filter(|(node, wish)| wish.runs && self.on(node).is_empty()).map(|(node, _)| node);
         self.pods.keys().chain(bare).map(|node| (node.as_str(), self.pair(node)))
@@ -78,7 +79,7 @@ impl Daemons<'_> {
             }
         }
         wanted.made.extend(candidates.into_iter().take(most.saturating_sub(surging)).map(|node| (node, 0)));
-        // Where a pod is to be no longer, it serves until those that are to be do.
+        // Keep pods on nodes that are no longer eligible until enough other pods are available.
         let needed = usize::try_from(self.wanted()).unwrap_or_default();
         wanted.ended.extend(leaving.into_iter().take(available.saturating_sub(needed)));
     }

@@ -1,4 +1,4 @@
-//! The status of a DaemonSet: on how many nodes its pods are what.
+//! Computes a DaemonSet's status.
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/daemon-set-v1/#DaemonSetStatus>.
 
 use api::{kinds::workload::count, meta};
@@ -11,7 +11,6 @@ use crate::{
 };
 
 impl Daemons<'_> {
-    /// How things are.
     pub(super) fn status(&self) -> Value {
         let on = |runs: bool| {
             let nodes = self.nodes.iter().filter(move |(_, wish)| wish.runs == runs);

@@ -1,4 +1,4 @@
-//! DaemonSets of a simulated cluster, and decisions as tables.
+//! DaemonSet tests on a simulated cluster.
 
 use api::kinds::{read::text, workload::count};
 use serde_json::json;
@@ -12,7 +12,7 @@ fn key() -> Key {
     Key::new("n", "agent")
 }
 
-/// A set in a cluster of some nodes.
+/// A simulated cluster with one DaemonSet.
 struct Cluster {
     world: World,
     second: i64,
@@ -52,14 +52,14 @@ impl Cluster {
         self
     }
 
-    /// Its pods with their nodes, as far as these are known.
+    /// Returns the pods with their target nodes.
     fn pods(&self) -> Vec<(String, Object)> {
         let terms = "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms/0";
         let node = |pod: &Value| text(pod, &format!("{terms}/matchFields/0/values/0")).to_owned();
         self.world.list(&POD, "n").map(|pod| (node(&pod), pod)).collect()
     }
 
-    /// Changes the pods on a node.
+    /// Merges `change` into the pods on a node.
     fn change(&mut self, node: &str, change: &Value) -> &mut Self {
         for (_, pod) in self.pods().into_iter().filter(|(on, _)| on == node) {
             let merge = |pod: &mut Value| api::patch::merge(pod, change.to_string().as_bytes()).unwrap();
@@ -68,7 +68,7 @@ impl Cluster {
         self
     }
 
-    /// Pods that wait are bound and ready, but for those on some nodes.
+    /// Binds pending pods and marks them ready. Pods on `broken` nodes stay unready.
     fn run_pods(&mut self, broken: &[&str]) {
         let since = meta::time(Timestamp::from_second(self.second).unwrap());
         let waiting = |pod: &Value| pod.pointer("/status/conditions").is_none();
@@ -84,7 +84,7 @@ impl Cluster {
         }
     }
 
-    /// What a run does, by node: `+a -b`.
+    /// Reconciles once and returns the creations and deletions by node, such as `+a -b`.
     fn step(&mut self) -> String {
         self.second += 1;
         self.world = std::mem::take(&mut self.world).at(self.second);
@@ -100,7 +100,7 @@ impl Cluster {
         told.iter().filter_map(verb).collect::<Vec<_>>().join(" ")
     }
 
-    /// Runs for a while, with pods ready as soon as they are there but for some nodes; what each run did.
+    /// Reconciles repeatedly and returns what each run did. Pods become ready at once, except on `broken` nodes.
     fn settle_but(&mut self, broken: &[&str]) -> String {
         let mut all = Vec::new();
         for _ in 0..40 {
@@ -121,16 +121,16 @@ fn rolling(surge: Value, unavailable: Value) -> Value {
 }
 
 #[test]
-fn each_node_gets_a_pod_in_batches_that_double() {
+fn creates_pods_in_doubling_batches() {
     let mut cluster = Cluster::new(&["a", "b", "c", "d"], &json!({}));
     assert_eq!(cluster.settle(), "+a, +b +c, +d");
     assert_eq!(cluster.node("e", json!({})).settle(), "+e");
     cluster.world = std::mem::take(&mut cluster.world).without(&NODE, "", "a");
-    assert_eq!(cluster.settle(), "", "what ran on a node that is gone is for others to put away");
+    assert_eq!(cluster.settle(), "", "pods on a deleted node are left to the pod garbage collector");
 }
 
 #[test]
-fn a_pod_is_for_its_node_and_bears_what_befalls_it() {
+fn pod_has_node_affinity_and_default_tolerations() {
     let mut cluster = Cluster::settled(&["a"], &json!({ "template": { "spec": { "hostNetwork": true } } }));
     let (node, pod) = cluster.pods().remove(0);
     assert_eq!(node, "a");
@@ -144,7 +144,7 @@ fn a_pod_is_for_its_node_and_bears_what_befalls_it() {
 }
 
 #[test]
-fn nodes_are_chosen_by_labels_and_taints() {
+fn selects_nodes_by_labels_and_taints() {
     let tainted = |effect: &str| json!({ "spec": { "taints": [{ "key": "k", "effect": effect }] } });
     let labelled = json!({ "metadata": { "labels": { "disk": "ssd" } } });
     let check = |spec: Value, node: Value, expect: (bool, bool)| {
@@ -177,7 +177,7 @@ fn cluster_set(world: &World) -> Object {
 }
 
 #[test]
-fn pods_leave_nodes_that_are_no_longer_meant() {
+fn deletes_pods_from_ineligible_nodes() {
     let chosen = json!({ "template": { "spec": { "nodeSelector": { "disk": "ssd" } } } });
     let ssd = || json!({ "metadata": { "labels": { "disk": "ssd" } } });
     let mut cluster = Cluster::new(&["a", "b"], &chosen);
@@ -185,13 +185,13 @@ fn pods_leave_nodes_that_are_no_longer_meant() {
     assert_eq!(cluster.node("b", ssd()).node("a", json!({})).settle(), "+b -a");
     let mut tainted = Cluster::settled(&["a"], &json!({}));
     let taint = |effect: &str| json!({ "spec": { "taints": [{ "key": "k", "effect": effect }] } });
-    assert_eq!(tainted.node("a", taint("NoSchedule")).settle(), "", "it stays where it is");
+    assert_eq!(tainted.node("a", taint("NoSchedule")).settle(), "", "NoSchedule does not evict the pod");
     assert_eq!(count(&tainted.set(), "/status/numberMisscheduled"), 1);
     assert_eq!(tainted.node("a", taint("NoExecute")).settle(), "-a");
 }
 
 #[test]
-fn old_pods_go_first_where_nothing_surges() {
+fn deletes_old_pods_first_without_surge() {
     let check = |unavailable: Value, told: &str| {
         let mut cluster = Cluster::settled(&["a", "b", "c"], &rolling(json!(0), unavailable));
         assert_eq!(cluster.set_image("a:2").settle(), told);
@@ -201,28 +201,28 @@ fn old_pods_go_first_where_nothing_surges() {
     check(json!(2), "-a -b, +a +b, -c, +c");
     check(json!("34%"), "-a -b, +a +b, -c, +c");
     let mut stuck = Cluster::settled(&["a", "b", "c"], &json!({}));
-    assert_eq!(stuck.set_image("a:2").settle_but(&["a"]), "-a, +a", "a new one that is not available counts");
+    assert_eq!(stuck.set_image("a:2").settle_but(&["a"]), "-a, +a", "an unavailable new pod counts against the limit");
     let broken = json!({ "status": { "conditions": [{ "type": "Ready", "status": "False" }] } });
     let mut ill = Cluster::settled(&["a", "b", "c"], &json!({}));
-    assert_eq!(ill.change("c", &broken).set_image("a:2").settle(), "-c, +c, -a, +a, -b, +b", "it is no loss");
+    assert_eq!(ill.change("c", &broken).set_image("a:2").settle(), "-c, +c, -a, +a, -b, +b", "an unavailable old pod is replaced first");
     let mut deleted =
         Cluster::settled(&["a"], &json!({ "updateStrategy": { "type": "OnDelete", "rollingUpdate": null } }));
     assert_eq!(deleted.set_image("a:2").settle(), "");
 }
 
 #[test]
-fn new_pods_come_first_where_they_surge() {
+fn creates_new_pods_first_with_surge() {
     let mut cluster = Cluster::settled(&["a", "b", "c"], &rolling(json!(1), json!(0)));
     assert_eq!(cluster.set_image("a:2").settle(), "+a, -a, +b, -b, +c, -c");
     let mut two = Cluster::settled(&["a", "b", "c"], &rolling(json!("50%"), json!(0)));
     assert_eq!(two.set_image("a:2").settle(), "+a +b, -a -b, +c, -c");
     let mut stuck = Cluster::settled(&["a", "b"], &rolling(json!(1), json!(0)));
-    assert_eq!(stuck.set_image("a:2").settle_but(&["a"]), "+a", "the old one serves on");
-    assert_eq!(stuck.change("a", &json!({ "status": { "conditions": null } })).step(), "-a", "neither serves");
+    assert_eq!(stuck.set_image("a:2").settle_but(&["a"]), "+a", "the old pod keeps serving");
+    assert_eq!(stuck.change("a", &json!({ "status": { "conditions": null } })).step(), "-a", "neither pod is ready");
 }
 
 #[test]
-fn pods_that_failed_are_replaced_less_and_less_often() {
+fn backs_off_replacing_failed_pods() {
     let failed = json!({ "status": { "phase": "Failed" } });
     let mut cluster = Cluster::settled(&["a"], &json!({}));
     let mut at = Vec::new();
@@ -233,14 +233,14 @@ fn pods_that_failed_are_replaced_less_and_less_often() {
         }
     }
     let waits: Vec<i64> = at.windows(2).map(|pair| pair[1] - pair[0]).collect();
-    assert_eq!(waits, [1, 2, 4, 8, 16], "seconds between them");
-    assert!(cluster.world.plan(&CONTROLLER, &key()).wake_at.is_some(), "the next one is waited for");
+    assert_eq!(waits, [1, 2, 4, 8, 16], "seconds between replacements");
+    assert!(cluster.world.plan(&CONTROLLER, &key()).wake_at.is_some(), "a wake-up is scheduled for the next replacement");
     let mut done = Cluster::settled(&["a"], &json!({}));
     assert_eq!(done.change("a", &json!({ "status": { "phase": "Succeeded" } })).settle(), "-a, +a");
 }
 
 #[test]
-fn of_several_pods_the_oldest_stays() {
+fn keeps_oldest_duplicate_pod() {
     let mut cluster = Cluster::settled(&["a"], &json!({}));
     let (_, first) = cluster.pods().remove(0);
     let mut second = Value::clone(&first);
@@ -253,12 +253,12 @@ fn of_several_pods_the_oldest_stays() {
     let told = cluster.world.told(&CONTROLLER, &key());
     assert!(
         told.iter().any(|one| one.trim() == "delete pods n/agent-zzzzz"),
-        "it waits for a node that is gone: {told:?}"
+        "the pod's target node does not exist: {told:?}"
     );
 }
 
 #[test]
-fn the_status_counts_nodes() {
+fn status_counts_nodes() {
     let mut cluster = Cluster::settled(&["a", "b", "c"], &json!({ "minReadySeconds": 5 }));
     let fields = [
         "desiredNumberScheduled",
@@ -278,11 +278,11 @@ fn the_status_counts_nodes() {
     cluster.run_pods(&[]);
     cluster.step();
     assert_eq!(counts(&cluster), [3, 3, 3, 1, 2, 1, 2]);
-    assert!(cluster.world.plan(&CONTROLLER, &key()).wake_at.is_some(), "the new one is available later");
+    assert!(cluster.world.plan(&CONTROLLER, &key()).wake_at.is_some(), "the new pod becomes available later");
 }
 
 #[test]
-fn templates_are_kept_to_go_back_to() {
+fn keeps_revision_history() {
     let mut cluster = Cluster::settled(&["a"], &json!({ "revisionHistoryLimit": 1 }));
     for image in ["a:2", "a:1", "a:3"] {
         cluster.set_image(image).settle();
@@ -297,7 +297,7 @@ fn templates_are_kept_to_go_back_to() {
 }
 
 #[test]
-fn what_was_refused_is_told() {
+fn reports_create_failure() {
     let mut cluster = Cluster::new(&["a", "b", "c"], &json!({}));
     cluster.step();
     cluster.world = std::mem::take(&mut cluster.world).failed("pods \"agent-bcdfg\" is forbidden: exceeded quota");
@@ -308,7 +308,7 @@ fn what_was_refused_is_told() {
 }
 
 #[test]
-fn a_node_concerns_every_set_where_it_has_changed() {
+fn node_change_enqueues_all_sets() {
     let cluster = Cluster::new(&["a"], &json!({}));
     let check = |old: Option<Value>, new: Option<Value>, expect: &[Key]| {
         assert_eq!(cluster.world.woken(&CONTROLLER, &NODE, "", "a", old, new), expect);

@@ -1,4 +1,4 @@
-//! Conditions of a deployment: whether it progresses, is available, or fails. Main type: [`Progress`].
+//! Deployment conditions: Progressing, Available and ReplicaFailure.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#deployment-status>.
 
 use api::{
@@ -14,26 +14,25 @@ use serde_json::{Value, json};
 
 use super::sets::Rollout;
 
-/// Whether a rollout goes on.
 pub(super) const PROGRESSING: &str = "Progressing";
 
-/// The rollout took too long.
+/// The reason for a rollout that exceeded its deadline.
 pub(super) const TIMED_OUT: &str = "ProgressDeadlineExceeded";
 
-/// The rollout is done.
+/// The reason for a completed rollout.
 pub(super) const DONE: &str = "NewReplicaSetAvailable";
 
-/// A deadline as large as this is none.
+/// The `progressDeadlineSeconds` value that disables the deadline.
 const NO_DEADLINE: i64 = i32::MAX as i64;
 
-/// A condition: type, status, reason and message.
+/// A Deployment condition.
 #[derive(Clone, Debug)]
 pub(super) struct Progress {
     kind: &'static str,
     status: &'static str,
     reason: String,
     message: String,
-    /// When the status became this, if another knows that better.
+    /// The last transition time, if it is copied from another object.
     since: Option<String>,
 }
 
@@ -50,7 +49,7 @@ impl Progress {
         Self { kind, status, reason: reason.to_owned(), message: message.into(), since: None }
     }
 
-    /// As a ReplicaSet says that its pods fail.
+    /// Copies a ReplicaSet's ReplicaFailure condition.
     pub(super) fn of_set(condition: &Value) -> Self {
         let word = |field: &str| text(condition, field).to_owned();
         let status = if text(condition, "/status") == "True" { "True" } else { "False" };
@@ -59,12 +58,11 @@ impl Progress {
     }
 }
 
-/// A condition of a status.
 pub(super) fn find<'a>(status: &'a Value, kind: &str) -> Option<&'a Value> {
     condition::find(items(status, "/conditions"), kind)
 }
 
-/// Sets a condition, unless one of the same status and reason is there.
+/// Sets a condition, unless one with the same status and reason exists.
 pub(super) fn set(status: &mut Value, progress: &Progress, now: Timestamp) {
     let known = find(status, progress.kind);
     let same = |field: &str, word: &str| known.is_some_and(|known| text(known, field) == word);
@@ -77,7 +75,7 @@ pub(super) fn set(status: &mut Value, progress: &Progress, now: Timestamp) {
         "type": progress.kind, "status": progress.status, "reason": progress.reason, "message": progress.message,
         "lastUpdateTime": updated, "lastTransitionTime": since.unwrap_or(&updated),
     });
-    condition::remove(status, progress.kind); // the newest is the last
+    condition::remove(status, progress.kind); // The most recently updated condition goes last.
     condition::set(status, new, now);
 }
 
@@ -95,12 +93,12 @@ impl Rollout<'_> {
         self.deadline_seconds().is_some()
     }
 
-    /// What the status says of progress as of now.
+    /// Returns the current Progressing condition.
     pub(super) fn progress(&self) -> Option<&Value> {
         find(&self.status, PROGRESSING)
     }
 
-    /// Says that the deployment was paused or resumed: no progress is expected meanwhile.
+    /// Records that the Deployment was paused or resumed. No progress is expected while it is paused.
     pub(super) fn tell_pause(&mut self) {
         let reason = self.progress().map_or("", |progress| text(progress, "/reason"));
         if !self.has_deadline() || reason == TIMED_OUT {
@@ -114,13 +112,13 @@ impl Rollout<'_> {
         }
     }
 
-    /// When the deadline is over, counted from the last sign of progress.
+    /// Returns the progress deadline, counted from the last progress.
     pub(super) fn deadline(&self, status: &Value) -> Option<Timestamp> {
         let since = meta::parse_time(text(find(status, PROGRESSING)?, "/lastUpdateTime"))?;
         since.checked_add(SignedDuration::from_secs(self.deadline_seconds()?)).ok()
     }
 
-    /// A number of the status as it is stored.
+    /// Returns a count from the stored status.
     pub(super) fn reported(&self, field: &str) -> i64 {
         count(self.deployment, &format!("/status/{field}"))
     }

@@ -1,4 +1,4 @@
-//! How many sets of earlier templates are kept.
+//! Prunes old ReplicaSets according to `revisionHistoryLimit`.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#clean-up-policy>.
 
 use api::{kinds::workload::count, meta};
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::sets::{REVISION, Rollout, Set};
 
-/// A limit as large as this is none.
+/// The value that disables the limit.
 const NO_LIMIT: i64 = i32::MAX as i64;
 
 impl Rollout<'_> {

@@ -1,4 +1,4 @@
-//! The ReplicaSet of the present template: found, numbered, or made.
+//! Finds or creates the ReplicaSet for the current template, and assigns its revision.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#pod-template-hash-label>.
 
 use std::collections::BTreeMap;
@@ -15,16 +15,16 @@ use super::{
 };
 use crate::workload::{Hash, News, is_controlled_by, owner_reference};
 
-/// Label that tells the sets of one deployment apart.
+/// The label that distinguishes the ReplicaSets of one Deployment.
 const HASH_LABEL: &str = "pod-template-hash";
 
-/// Numbers that a set's template had before it was taken up again.
+/// The annotation that lists a reused ReplicaSet's earlier revisions.
 const REVISIONS: &str = "deployment.kubernetes.io/revision-history";
 
-/// Bytes of that list; the oldest numbers go first.
+/// The maximum length of that list. The oldest revisions are dropped first.
 const REVISIONS_BYTES: usize = 2000;
 
-/// Annotations that are the deployment's alone, or set here.
+/// Annotations that are not copied from the Deployment to its ReplicaSets.
 const OWN: &[&str] = &[
     "kubectl.kubernetes.io/last-applied-configuration",
     REVISION,
@@ -34,7 +34,7 @@ const OWN: &[&str] = &[
     "deprecated.deployment.rollback.to",
 ];
 
-/// The template but for the label that tells sets apart.
+/// Returns the template without the hash label.
 fn without_hash(template: &Value) -> Value {
     let mut template = template.clone();
     let Some(metadata) = child(&mut template, "metadata") else { return template };
@@ -50,7 +50,7 @@ impl Rollout<'_> {
         self.deployment.pointer("/spec/template").cloned().unwrap_or_default()
     }
 
-    /// Finds the set of the present template and brings its number and annotations up to date.
+    /// Finds the ReplicaSet for the current template, and updates its revision and annotations.
     pub(super) fn find_newest(&mut self) {
         let wanted = without_hash(&self.template());
         let has_it = |set: &Set| {
@@ -69,12 +69,13 @@ impl Rollout<'_> {
         }
     }
 
-    /// One more than the highest number of an earlier template.
+    /// Returns the highest old revision plus one.
     fn next_revision(&self) -> i64 {
         self.old().into_iter().filter_map(|at| self.sets[at].said(REVISION)).max().unwrap_or_default() + 1
     }
 
-    /// Copies the deployment's annotations, and numbers the set. A number it had before goes into its history.
+    /// Copies the Deployment's annotations and sets the revision. The previous revision moves to the history
+    /// annotation.
     fn annotate(&mut self, at: usize, revision: i64) {
         let set = &mut self.sets[at];
         for (key, value) in meta::annotations(self.deployment).filter(|(key, _)| !OWN.contains(key)) {
@@ -89,7 +90,7 @@ impl Rollout<'_> {
         }
     }
 
-    /// Makes a set for the present template, unless there is one.
+    /// Creates a ReplicaSet for the current template, unless one exists.
     pub(super) fn make_newest(&mut self) {
         self.find_newest();
         if self.newest.is_some() {
@@ -100,7 +101,7 @@ impl Rollout<'_> {
             let own = is_controlled_by(&present, self.deployment);
             let deleted = meta::is_being_deleted(&present);
             if !own || !deleted {
-                // Another template has this hash: count it, so that the next run takes another.
+                // Hash collision. Count it so that the next run computes a different hash.
                 let collisions = count(&self.status, "/collisionCount") + 1;
                 self.status["collisionCount"] = collisions.into();
             }
@@ -167,7 +168,7 @@ impl Rollout<'_> {
     }
 }
 
-/// The name of a set: the deployment's, cut so that the hash fits.
+/// Returns the ReplicaSet's name: the Deployment's name, truncated to fit, followed by the hash.
 fn name_of(deployment: &str, hash: &str) -> String {
     const NAME_BYTES: usize = 253;
     let stem: String = deployment.chars().take(NAME_BYTES - 1 - hash.len()).collect();

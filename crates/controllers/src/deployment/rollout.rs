@@ -1,10 +1,10 @@
-//! One step of replacing pods of earlier templates: rolling, or all at once.
+//! One step of a RollingUpdate or Recreate rollout.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#strategy>.
 
 use super::sets::Rollout;
 
 impl Rollout<'_> {
-    /// Only sizes, history and status: while paused, and where the deployment's size has changed.
+    /// Updates only replica counts, history and status. Used while paused and after a scaling event.
     pub(super) fn sync(&mut self) {
         self.find_newest();
         self.scale();
@@ -14,7 +14,7 @@ impl Rollout<'_> {
         self.tell_status();
     }
 
-    /// First all old pods go, then the new ones come.
+    /// Deletes all old pods, then creates the new ones.
     pub(super) fn recreate(&mut self) {
         self.find_newest();
         let active: Vec<usize> = self.old().into_iter().filter(|at| self.sets[*at].is_active()).collect();
@@ -35,7 +35,7 @@ impl Rollout<'_> {
         self.tell_rollout();
     }
 
-    /// New pods come and old ones go within the fences.
+    /// Replaces pods within the `maxSurge` and `maxUnavailable` limits.
     pub(super) fn roll(&mut self) {
         self.make_newest();
         let Some(at) = self.newest else { return self.tell_rollout() };
@@ -48,7 +48,7 @@ impl Rollout<'_> {
         self.tell_rollout();
     }
 
-    /// Brings the newest set nearer to its size. Tells whether it did.
+    /// Scales the newest ReplicaSet towards the desired count. Returns whether it changed.
     fn grow(&mut self, at: usize) -> bool {
         let before = self.sets[at].size;
         if self.sets[at].object.is_none() {
@@ -62,7 +62,7 @@ impl Rollout<'_> {
         size != before
     }
 
-    /// Makes old sets smaller as far as enough pods stay available. Tells whether it did.
+    /// Scales old ReplicaSets down while enough pods stay available. Returns whether any changed.
     fn shrink_old(&mut self, newest: usize) -> bool {
         let old: Vec<usize> = self.old().into_iter().filter(|at| self.sets[*at].is_active()).collect();
         let sizes: Vec<i64> = old.iter().map(|at| self.sets[*at].size).collect();
@@ -80,7 +80,7 @@ impl Rollout<'_> {
         shrinks
     }
 
-    /// Sizes without the pods that are not available anyway: they would only block the rollout.
+    /// Returns the sizes without up to `most` unavailable pods, which would only block the rollout.
     fn without_unhealthy(&self, old: &[usize], sizes: &[i64], most: i64) -> Vec<i64> {
         let mut left = most;
         let one = |(at, size): (&usize, &i64)| {
@@ -91,7 +91,7 @@ impl Rollout<'_> {
         old.iter().zip(sizes).map(one).collect()
     }
 
-    /// Sizes without the pods that are available beyond need.
+    /// Reduces `sizes` by the number of available pods above the minimum.
     fn without_surplus(&self, old: &[usize], sizes: &mut [i64], least: i64) {
         let available: i64 = self.total_status("availableReplicas");
         let mut surplus = (available - least).max(0);

@@ -1,4 +1,4 @@
-//! Sizes of sets: what a deployment's own size asks of them.
+//! Scales ReplicaSets to match the Deployment's replica count.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#proportional-scaling>.
 
 use std::cmp::Reverse;
@@ -7,13 +7,13 @@ use super::sets::{DESIRED, MOST, Rollout};
 use crate::workload::News;
 
 impl Rollout<'_> {
-    /// Whether the deployment has another size than when a set was scaled last.
+    /// Returns whether the Deployment's replica count has changed since an active ReplicaSet was last scaled.
     pub(super) fn is_scaled_anew(&mut self) -> bool {
         self.find_newest();
         self.sets.iter().any(|set| set.is_active() && set.said(DESIRED).is_some_and(|said| said != self.wanted))
     }
 
-    /// Gives a set a size, and tells of it.
+    /// Scales a ReplicaSet and records an Event.
     pub(super) fn resize(&mut self, at: usize, size: i64) {
         let before = self.sets[at].size;
         if before == size {
@@ -30,7 +30,7 @@ impl Rollout<'_> {
         self.annotate_size(at);
     }
 
-    /// Notes at a set what the deployment wants now.
+    /// Annotates a ReplicaSet with the Deployment's desired and maximum replica counts.
     pub(super) fn annotate_size(&mut self, at: usize) {
         let (wanted, most) = (self.wanted, self.wanted + self.max_surge());
         let annotations = &mut self.sets[at].annotations;
@@ -38,7 +38,7 @@ impl Rollout<'_> {
         annotations.insert(MOST.to_owned(), most.to_string());
     }
 
-    /// The size that the newest set may have next, given all others.
+    /// Returns the next replica count allowed for the newest ReplicaSet.
     pub(super) fn next_size(&self, at: usize) -> i64 {
         let size = self.sets[at].size;
         if self.recreates() {
@@ -48,7 +48,7 @@ impl Rollout<'_> {
         if room <= 0 { size } else { size + room.min(self.wanted - size) }
     }
 
-    /// Brings all sets to what the deployment's size asks for, without going on with a rollout.
+    /// Scales all ReplicaSets to the Deployment's replica count without advancing a rollout.
     pub(super) fn scale(&mut self) {
         let active: Vec<usize> = (0..self.sets.len()).filter(|at| self.sets[*at].is_active()).collect();
         match active.as_slice() {
@@ -72,7 +72,7 @@ impl Rollout<'_> {
         }
     }
 
-    /// Whether the newest set has all pods that are wanted, and all are available.
+    /// Returns whether the newest ReplicaSet has all desired replicas available.
     fn is_saturated(&self) -> bool {
         let full = |set: &super::sets::Set| {
             set.size == self.wanted
@@ -82,13 +82,13 @@ impl Rollout<'_> {
         self.new_set().is_some_and(full)
     }
 
-    /// Spreads the difference over the active sets, each by its share. What rounding leaves over goes to the largest.
+    /// Distributes the difference proportionally over the active ReplicaSets. The largest gets the rounding remainder.
     fn share_out(&mut self, mut active: Vec<usize>) {
         let allowed = if self.wanted > 0 { self.wanted + self.max_surge() } else { 0 };
         let total: i64 = active.iter().map(|at| self.sets[*at].size).sum();
         let to_add = allowed - total;
         let created = |at: usize| (self.sets[at].created(), self.sets[at].name.clone());
-        // Of sets of one size the newer grow first, and the older shrink first.
+        // Among equal sizes, newer ReplicaSets grow first and older ones shrink first.
         if to_add > 0 {
             active.sort_by_key(|at| (Reverse(self.sets[*at].size), Reverse(created(*at))));
         } else {
@@ -122,7 +122,7 @@ impl Rollout<'_> {
         if to_add > 0 { share.min(left) } else { share.max(left) }
     }
 
-    /// How much a set would grow if all did alike.
+    /// Returns the proportional change in a ReplicaSet's size.
     fn fraction(&self, at: usize) -> i64 {
         let set = &self.sets[at];
         if self.wanted == 0 {

@@ -1,4 +1,4 @@
-//! A deployment and its ReplicaSets as one run sees and changes them. Main types: [`Rollout`] and [`Set`].
+//! The model of a Deployment and its ReplicaSets that one run reads and modifies.
 
 use std::collections::BTreeMap;
 
@@ -22,28 +22,28 @@ use crate::{
 
 use super::NAME;
 
-/// The number of a template in the deployment's history.
+/// Annotation: the template's revision number.
 pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
 
-/// How many pods the deployment wanted when the set was scaled.
+/// Annotation: the Deployment's replica count when the ReplicaSet was scaled.
 pub(super) const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
 
-/// How many it could have had at most.
+/// Annotation: that replica count plus `maxSurge`.
 pub(super) const MOST: &str = "deployment.kubernetes.io/max-replicas";
 
-/// One ReplicaSet: as it is, and as it is to be.
+/// A ReplicaSet's stored and desired state.
 #[derive(Clone, Debug)]
 pub(super) struct Set {
-    /// As it is; `None` where it is to be made.
+    /// The stored object, or `None` if it has yet to be created.
     pub(super) object: Option<Object>,
     pub(super) name: String,
     pub(super) size: i64,
     pub(super) min_ready_seconds: i64,
     pub(super) annotations: BTreeMap<String, String>,
-    /// What is new about a set that is to be made.
+    /// The manifest of a ReplicaSet that has yet to be created.
     pub(super) made_of: Value,
     pub(super) deleted: bool,
-    /// What is told once it is as it is to be.
+    /// The Event to record once the write succeeds.
     pub(super) news: Option<News>,
 }
 
@@ -61,17 +61,17 @@ impl Set {
         }
     }
 
-    /// A number of its status; 0 where it is to be made.
+    /// Returns a count from the status, or 0 if the ReplicaSet does not exist yet.
     pub(super) fn status(&self, field: &str) -> i64 {
         self.object.as_ref().map_or(0, |object| count(object, &format!("/status/{field}")))
     }
 
-    /// A number that an annotation says.
+    /// Parses an annotation as an integer.
     pub(super) fn said(&self, annotation: &str) -> Option<i64> {
         self.annotations.get(annotation)?.parse().ok()
     }
 
-    /// When it was made; a set that is to be made comes last.
+    /// Returns the creation time. A ReplicaSet that does not exist yet sorts last.
     pub(super) fn created(&self) -> Option<Timestamp> {
         self.object.as_ref().map_or(Some(Timestamp::MAX), |object| meta::parse_time(meta::creation_timestamp(object)))
     }
@@ -116,19 +116,19 @@ fn annotations(object: &Value) -> BTreeMap<String, String> {
     meta::annotations(object).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
-/// One run over a deployment.
+/// The state of one Deployment reconciliation.
 pub(super) struct Rollout<'a> {
     pub(super) view: &'a dyn View,
     pub(super) deployment: &'a Object,
     pub(super) now: Timestamp,
     /// Oldest first.
     pub(super) sets: Vec<Set>,
-    /// Which of them has the present template.
+    /// The index of the ReplicaSet with the current template.
     pub(super) newest: Option<usize>,
-    /// How many pods are wanted.
+    /// The desired replica count.
     pub(super) wanted: i64,
     pub(super) status: Value,
-    /// The newest template's number, as the deployment says it.
+    /// The Deployment's revision annotation.
     pub(super) revision: Option<String>,
     pub(super) news: Vec<News>,
     actions: Vec<Action>,
@@ -171,7 +171,7 @@ impl<'a> Rollout<'a> {
         text(self.deployment, "/spec/strategy/type") == "RollingUpdate"
     }
 
-    /// How many pods there may be above and below what is wanted; never both 0.
+    /// Returns `maxSurge` and `maxUnavailable`, which are never both 0.
     fn fences(&self) -> (i64, i64) {
         let share = |field: &str, up| {
             let value = self.deployment.pointer(&format!("/spec/strategy/rollingUpdate/{field}"));
@@ -191,27 +191,27 @@ impl<'a> Rollout<'a> {
         if !self.rolls() || self.wanted == 0 { 0 } else { self.fences().1.min(self.wanted) }
     }
 
-    /// The set of the present template.
+    /// Returns the ReplicaSet with the current template.
     pub(super) fn new_set(&self) -> Option<&Set> {
         self.newest.map(|at| &self.sets[at])
     }
 
-    /// Places of the sets of earlier templates, oldest first.
+    /// Returns the indexes of the old ReplicaSets, oldest first.
     pub(super) fn old(&self) -> Vec<usize> {
         (0..self.sets.len()).filter(|at| Some(*at) != self.newest).collect()
     }
 
-    /// The sum of what is wanted of all sets.
+    /// Returns the sum of all ReplicaSets' desired replicas.
     pub(super) fn total(&self) -> i64 {
         self.sets.iter().map(|set| set.size).sum()
     }
 
-    /// The sum of a number of all sets' status.
+    /// Sums a status field over all ReplicaSets.
     pub(super) fn total_status(&self, field: &str) -> i64 {
         self.sets.iter().map(|set| set.status(field)).sum()
     }
 
-    /// Whether pods of earlier templates are still there, be they on their way out.
+    /// Returns whether any old pods remain, including terminating ones.
     pub(super) fn old_pods_run(&self) -> bool {
         let old = self.old();
         if old.iter().any(|at| self.sets[*at].status("replicas") > 0) {
@@ -226,7 +226,7 @@ impl<'a> Rollout<'a> {
         self.wake_at = sooner(self.wake_at, Some(at));
     }
 
-    /// What is to be done so that all is as this run wants it.
+    /// Returns the writes that bring the stored objects in line with the model.
     pub(super) fn plan(mut self) -> Plan {
         for set in &mut self.sets {
             let news = set.news.take().map(|news| news.tell(self.deployment, NAME));

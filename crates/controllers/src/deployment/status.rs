@@ -1,4 +1,4 @@
-//! The status of a deployment: counts, and how a rollout goes.
+//! Computes a Deployment's status: replica counts and rollout progress.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#deployment-status>.
 
 use api::{
@@ -15,11 +15,11 @@ use super::{
 };
 use crate::{Action, workload::set_count};
 
-/// The condition that says that pods could not be made or deleted.
+/// The condition for pods that could not be created or deleted.
 const FAILURE: &str = "ReplicaFailure";
 
 impl Rollout<'_> {
-    /// Says how many pods there are, and whether they are enough.
+    /// Updates the replica counts and the Available condition.
     pub(super) fn tell_status(&mut self) {
         let available = self.total_status("availableReplicas");
         let updated = self.new_set().map_or(0, |set| set.status("replicas"));
@@ -41,7 +41,7 @@ impl Rollout<'_> {
         self.say(&Progress::of("Available", status, reason, message));
     }
 
-    /// Known only where all sets know it.
+    /// Sets `terminatingReplicas` only if every ReplicaSet reports it.
     fn tell_terminating(&mut self) {
         let of = |set: &super::sets::Set| set.object.as_ref()?.pointer("/status/terminatingReplicas")?.as_i64();
         let all: Option<Vec<i64>> = self.sets.iter().map(of).collect();
@@ -52,7 +52,7 @@ impl Rollout<'_> {
         }
     }
 
-    /// As [`Rollout::tell_status`], and how the rollout goes.
+    /// Updates the replica counts and all conditions, including rollout progress.
     pub(super) fn tell_rollout(&mut self) {
         self.tell_status();
         if !self.has_deadline() {
@@ -84,7 +84,7 @@ impl Rollout<'_> {
         }
     }
 
-    /// Each step counts anew against the deadline, so that its time is noted although the words are the same.
+    /// Records progress. Each step restarts the deadline, so `lastUpdateTime` changes even if the message does not.
     fn tell_step(&mut self, message: String) {
         let known = self.progress().filter(|known| text(known, "/status") == "True");
         let since = known.map(|known| text(known, "/lastTransitionTime").to_owned());
@@ -98,25 +98,25 @@ impl Rollout<'_> {
         }
     }
 
-    /// A number of the status as this run says it.
+    /// Returns a count from the status computed by this run.
     fn counted(&self, field: &str) -> i64 {
         count(&self.status, &format!("/{field}"))
     }
 
-    /// Whether all pods are new and available, as this run sees it.
+    /// Returns whether all pods are updated and available, according to this run.
     fn is_complete(&self) -> bool {
         let all = ["updatedReplicas", "replicas", "availableReplicas"];
         all.iter().all(|field| self.counted(field) == self.wanted)
     }
 
-    /// The same, as the stored status says it.
+    /// Returns whether all pods are updated and available, according to the stored status.
     pub(super) fn is_complete_as_told(&self) -> bool {
         let all = ["updatedReplicas", "replicas", "availableReplicas"];
         all.iter().all(|field| self.reported(field) == self.wanted)
             && self.reported("observedGeneration") >= meta::generation(self.deployment)
     }
 
-    /// Whether there is more of what is wanted, or less of what is not, than the stored status says.
+    /// Returns whether the counts have improved compared with the stored status.
     fn progresses(&self) -> bool {
         let more = |field: &str| self.counted(field) > self.reported(field);
         let old = self.counted("replicas") - self.counted("updatedReplicas");
@@ -140,13 +140,13 @@ impl Rollout<'_> {
         }
     }
 
-    /// What a set says of pods that could not be made: the newest, else any.
+    /// Returns the newest ReplicaSet's ReplicaFailure condition, or else that of any other.
     fn failure(&self) -> Option<Progress> {
         let of = |set: &super::sets::Set| condition::of(set.object.as_ref()?, FAILURE).map(Progress::of_set);
         self.new_set().and_then(of).or_else(|| self.sets.iter().find_map(of))
     }
 
-    /// The status, and the revision, which goes with it.
+    /// Writes the status together with the revision annotation.
     pub(super) fn write_status(&self) -> Option<Action> {
         let revision = |object: &Value| meta::annotation(object, REVISION).map(str::to_owned);
         let same = self.deployment.get("status") == Some(&self.status) && revision(self.deployment) == self.revision;

@@ -1,4 +1,4 @@
-//! Rollouts of a simulated cluster, and decisions as tables.
+//! Deployment tests on a simulated cluster.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::{replica_set, world::World};
 
-/// Rounds in which a rollout is to end.
+/// The maximum number of rounds for a rollout.
 const ROUNDS: usize = 100;
 
 fn deployment(replicas: i64, image: &str, change: &Value) -> Value {
@@ -23,11 +23,11 @@ fn key() -> Key {
     Key::new("n", "web")
 }
 
-/// A deployment in a cluster whose pods are ready as soon as they are there.
+/// A simulated cluster with one Deployment. Pods become ready at once.
 struct Cluster {
     world: World,
     second: i64,
-    /// Events, with sets named by their order.
+    /// The recorded Events, with ReplicaSet names replaced by their creation order.
     news: Vec<String>,
     names: BTreeMap<String, usize>,
 }
@@ -65,7 +65,7 @@ impl Cluster {
         self.sets().iter().map(|set| count(set, "/spec/replicas")).collect()
     }
 
-    /// One run of each controller. Tells whether anything was done.
+    /// Runs each controller once. Returns whether any of them acted.
     fn round(&mut self) -> bool {
         self.second += 1;
         self.world = std::mem::take(&mut self.world).at(self.second);
@@ -84,7 +84,7 @@ impl Cluster {
         !told.is_empty()
     }
 
-    /// Until nothing more is done; `each` looks at every state on the way.
+    /// Runs until the controllers converge, calling `each` on every intermediate state.
     fn settle(&mut self, mut each: impl FnMut(&Self)) {
         for _ in 0..ROUNDS {
             let busy = self.round();
@@ -94,7 +94,7 @@ impl Cluster {
                 return;
             }
         }
-        panic!("no end after {ROUNDS} rounds: {:?}", self.news);
+        panic!("did not converge after {ROUNDS} rounds: {:?}", self.news);
     }
 
     fn status(&self, field: &str) -> i64 {
@@ -117,7 +117,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_new_deployment_gets_its_pods() {
+fn new_deployment_creates_pods() {
     let mut cluster = Cluster::new(deployment(3, "a:1", &json!({})));
     assert!(cluster.round());
     assert_eq!(cluster.condition("Progressing"), "True NewReplicaSetCreated");
@@ -137,7 +137,7 @@ fn a_new_deployment_gets_its_pods() {
 }
 
 #[test]
-fn a_rolling_update_stays_within_its_fences() {
+fn rolling_update_respects_limits() {
     let mut cluster = Cluster::new(deployment(10, "a:1", &json!({})));
     cluster.settle(|_| {});
     cluster.told();
@@ -155,7 +155,7 @@ fn a_rolling_update_stays_within_its_fences() {
 }
 
 #[test]
-fn an_old_template_taken_up_again_is_the_newest_revision() {
+fn rollback_becomes_newest_revision() {
     let mut cluster = Cluster::new(deployment(2, "a:1", &json!({})));
     for image in ["a:1", "a:2", "a:1"] {
         cluster.set_image(image);
@@ -168,7 +168,7 @@ fn an_old_template_taken_up_again_is_the_newest_revision() {
 }
 
 #[test]
-fn recreating_stops_all_before_it_starts_any() {
+fn recreate_stops_old_pods_first() {
     let mut cluster = Cluster::new(deployment(3, "a:1", &json!({ "strategy": { "type": "Recreate" } })));
     cluster.settle(|_| {});
     cluster.told();
@@ -182,7 +182,7 @@ fn recreating_stops_all_before_it_starts_any() {
 }
 
 #[test]
-fn a_paused_deployment_is_scaled_but_not_rolled() {
+fn paused_deployment_scales_without_rollout() {
     let mut cluster = Cluster::new(deployment(2, "a:1", &json!({})));
     cluster.settle(|_| {});
     cluster.told();
@@ -200,7 +200,7 @@ fn a_paused_deployment_is_scaled_but_not_rolled() {
 }
 
 #[test]
-fn old_sets_beyond_the_history_go() {
+fn prunes_old_replica_sets() {
     let mut cluster = Cluster::new(deployment(1, "a:1", &json!({ "revisionHistoryLimit": 2 })));
     for image in ["a:1", "a:2", "a:3", "a:4", "a:5"] {
         cluster.set_image(image);
@@ -212,7 +212,7 @@ fn old_sets_beyond_the_history_go() {
 }
 
 #[test]
-fn a_rollout_without_progress_is_late_after_its_deadline() {
+fn stalled_rollout_exceeds_deadline() {
     let mut cluster = Cluster::new(deployment(1, "a:1", &json!({ "progressDeadlineSeconds": 60 })));
     (0..8).for_each(|_| _ = cluster.round());
     assert!(cluster.condition("Progressing").starts_with("True"));
@@ -227,7 +227,7 @@ fn a_rollout_without_progress_is_late_after_its_deadline() {
 }
 
 #[test]
-fn what_the_api_says_of_a_set_that_cannot_be_made_is_told() {
+fn reports_replica_set_create_error() {
     let mut cluster = Cluster::new(deployment(1, "a:1", &json!({})));
     cluster.world = std::mem::take(&mut cluster.world).failed("quota");
     let told = cluster.world.told(&CONTROLLER, &key());
@@ -237,7 +237,7 @@ fn what_the_api_says_of_a_set_that_cannot_be_made_is_told() {
 }
 
 #[test]
-fn a_hash_that_another_set_has_is_counted() {
+fn counts_hash_collisions() {
     let mut cluster = Cluster::new(deployment(1, "a:1", &json!({})));
     cluster.round();
     let name = meta::name(&cluster.sets()[0]).to_owned();
@@ -249,7 +249,7 @@ fn a_hash_that_another_set_has_is_counted() {
     assert_eq!(other.sets().len(), 2);
 }
 
-/// Sizes of sets (size, of how many at most) after the deployment wants another number in the midst of a rollout.
+/// Checks the ReplicaSet sizes after the Deployment is scaled during a rollout.
 fn check_shares(wanted: i64, before: i64, sets: &[i64], expect: &[i64]) {
     let mut cluster = Cluster::new(deployment(
         wanted,
@@ -274,7 +274,7 @@ fn check_shares(wanted: i64, before: i64, sets: &[i64], expect: &[i64]) {
 }
 
 #[test]
-fn sets_are_scaled_in_proportion_in_the_midst_of_a_rollout() {
+fn scales_proportionally_during_rollout() {
     check_shares(10, 10, &[8, 4], &[8, 4]);
     check_shares(20, 10, &[8, 4], &[15, 7]);
     check_shares(5, 10, &[8, 4], &[5, 2]);
@@ -285,7 +285,7 @@ fn sets_are_scaled_in_proportion_in_the_midst_of_a_rollout() {
 }
 
 #[test]
-fn orphans_are_adopted_and_strangers_let_go() {
+fn adopts_orphans_and_releases_mismatches() {
     let orphan = || json!({ "metadata": { "labels": { "app": "x" } }, "spec": { "replicas": 0 } });
     let world = || World::default().with(&DEPLOYMENT, "n", "web", deployment(1, "a:1", &json!({})));
     let told = world().with(&REPLICA_SET, "n", "rs", orphan()).told(&CONTROLLER, &Key::new("n", "orphan/rs"));

@@ -1,5 +1,6 @@
-//! How many pods there should be, and how many of them healthy. Main type: [`Expected`].
-//! Spec: <https://kubernetes.io/docs/tasks/run-application/configure-pdb/#think-about-how-your-application-reacts-to-disruptions>.
+//! Computes a budget's expected and desired healthy pod counts.
+//! Spec:
+//! <https://kubernetes.io/docs/tasks/run-application/configure-pdb/#think-about-how-your-application-reacts-to-disruptions>.
 
 use std::collections::BTreeMap;
 
@@ -16,18 +17,18 @@ use serde_json::Value;
 
 use crate::{View, view::Object};
 
-/// What a budget asks of the pods that it selects.
+/// The pod counts that a budget requires.
 pub(super) struct Expected {
-    /// Pods there should be.
+    /// The expected number of pods.
     pub(super) pods: i64,
-    /// Pods that have to be healthy.
+    /// The number of pods that must be healthy.
     pub(super) healthy: i64,
-    /// Whether sizes had to be looked up for pods without a controller, which count for nothing.
+    /// Whether the counts needed a controller's scale but some pods have no controller. Those pods are not counted.
     pub(super) unmanaged: bool,
 }
 
 impl Expected {
-    /// What a budget asks for; `Err` says why that cannot be told.
+    /// Computes the counts, or returns why they cannot be determined.
     pub(super) fn of(view: &dyn View, budget: &Value, pods: &[Object]) -> Result<Self, String> {
         let bound = |field: &str| budget.pointer(&format!("/spec/{field}")).filter(|bound| !bound.is_null());
         match (bound("maxUnavailable"), bound("minAvailable")) {
@@ -48,7 +49,7 @@ impl Expected {
     }
 }
 
-/// The sizes of the pods' controllers together, and whether there are pods that have none.
+/// Returns the total scale of the pods' controllers, and whether any pod has no controller.
 fn sizes(view: &dyn View, pods: &[Object]) -> Result<(i64, bool), String> {
     let (mut sizes, mut unmanaged) = (BTreeMap::new(), false);
     for pod in pods {
@@ -63,7 +64,7 @@ fn sizes(view: &dyn View, pods: &[Object]) -> Result<(i64, bool), String> {
     Ok((sizes.values().sum(), unmanaged))
 }
 
-/// UID and size of what has a pod's size to say: its controller, or the deployment behind that.
+/// Returns the UID and scale of the pod's controller, or of the Deployment that owns that controller.
 fn size(view: &dyn View, pod: &Value, owner: &Value) -> Result<(String, i64), String> {
     let missing = || format!("found no controllers for pod {:?}", meta::name(pod));
     let set = controller(view, meta::namespace(pod), owner)?.ok_or_else(missing)?;
@@ -77,7 +78,7 @@ fn size(view: &dyn View, pod: &Value, owner: &Value) -> Result<(String, i64), St
     }
 }
 
-/// The object that a reference means, if it is there and has a size.
+/// Resolves an owner reference. Fails if the kind has no scale subresource.
 fn controller(view: &dyn View, namespace: &str, owner: &Value) -> Result<Option<Object>, String> {
     let (group, version) = text(owner, "/apiVersion").split_once('/').unwrap_or(("", text(owner, "/apiVersion")));
     let Some(kind) = view.catalog().by_kind(group, version, text(owner, "/kind")) else { return Ok(None) };

@@ -1,9 +1,9 @@
-//! Budgets over a small world: what is allowed, what was evicted, and what cannot be worked out.
+//! Tests of PodDisruptionBudget status, evictions and failures.
 
 use super::*;
 use crate::world::World;
 
-/// A namespace with a deployment of three, its set, and the budget of its pods.
+/// Returns a world with a three-replica Deployment, its ReplicaSet and a budget for its pods.
 fn world(spec: Value, status: Value) -> World {
     let mut budget = json!({ "metadata": { "generation": 2 }, "spec": spec, "status": status });
     budget["spec"]["selector"] = json!({ "matchLabels": { "app": "a" } });
@@ -40,7 +40,7 @@ fn status(world: &World) -> Option<Value> {
     })
 }
 
-/// Healthy, wanted healthy, expected, allowed.
+/// Checks `currentHealthy`, `desiredHealthy`, `expectedPods` and `disruptionsAllowed`.
 fn check(world: &World, expect: [i64; 4]) {
     let status = status(world).expect("a status is written");
     let fields = ["currentHealthy", "desiredHealthy", "expectedPods", "disruptionsAllowed"];
@@ -51,7 +51,7 @@ fn check(world: &World, expect: [i64; 4]) {
 }
 
 #[test]
-fn bounds_are_numbers_or_shares_of_what_owners_want() {
+fn supports_absolute_and_percentage_bounds() {
     let with = |spec: Value| three(world(spec, json!({})));
     check(&with(json!({ "minAvailable": 2 })), [3, 2, 3, 1]);
     check(&with(json!({ "minAvailable": 5 })), [3, 5, 3, 0]);
@@ -68,7 +68,7 @@ fn bounds_are_numbers_or_shares_of_what_owners_want() {
 }
 
 #[test]
-fn pods_that_are_away_or_on_their_way_do_not_count() {
+fn excludes_unready_and_disrupted_pods() {
     let spec = || json!({ "minAvailable": 1 });
     check(&three(world(spec(), json!({}))).with(&POD, "n", "p", pod("False", "ReplicaSet")), [2, 1, 3, 1]);
     let mut dying = pod("True", "ReplicaSet");
@@ -86,7 +86,7 @@ fn pods_that_are_away_or_on_their_way_do_not_count() {
 }
 
 #[test]
-fn what_cannot_be_worked_out_allows_nothing() {
+fn allows_no_disruptions_on_error() {
     let failed = |world: World, why: &str| {
         let status = status(&world).expect("one");
         let condition = &status["conditions"][0];
@@ -103,14 +103,14 @@ fn what_cannot_be_worked_out_allows_nothing() {
 }
 
 #[test]
-fn a_status_that_is_right_is_left_alone() {
+fn leaves_correct_status_unchanged() {
     let before = three(world(json!({ "minAvailable": 2 }), json!({})));
     let right = status(&before).expect("one");
     assert_eq!(status(&three(world(json!({ "minAvailable": 2 }), right))), None);
 }
 
 #[test]
-fn a_target_that_lives_on_is_none() {
+fn clears_stale_disruption_target() {
     let mut pod = pod("True", "ReplicaSet");
     pod["status"]["conditions"] = json!([{
         "type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI",
@@ -126,7 +126,7 @@ fn a_target_that_lives_on_is_none() {
 }
 
 #[test]
-fn what_changes_a_count_wakes_the_budgets_concerned() {
+fn relevant_changes_enqueue_budgets() {
     let world = world(json!({}), json!({}));
     let check = |old: Option<Value>, new: Option<Value>, expect: usize| {
         assert_eq!(world.woken(&CONTROLLER, &POD, "n", "p", old, new).len(), expect);

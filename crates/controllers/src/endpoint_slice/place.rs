@@ -1,4 +1,4 @@
-//! Which endpoint is in which slice: as few changes as possible, every endpoint stays where it is. Main function: [`place`].
+//! Assigns endpoints to slices with as few writes as possible. Existing endpoints stay in their slices.
 
 use std::collections::BTreeMap;
 
@@ -10,45 +10,45 @@ use serde_json::{Map, Value, json};
 
 use crate::view::Object;
 
-/// Endpoints that are put into one slice; upstream's default. The API allows 1000.
+/// The maximum number of endpoints per slice. This is upstream's default; the API allows 1000.
 const MAX_ENDPOINTS: usize = 100;
 
-/// Endpoints by the UID of their pod, by their ports as JSON.
+/// Endpoints keyed by their ports as JSON, then by pod UID.
 pub(super) type Wanted = BTreeMap<String, BTreeMap<String, Value>>;
 
-/// What is to be done to the slices of one family.
+/// The changes to the slices of one IP family.
 #[derive(Debug, Default)]
 pub(super) struct Placed {
-    /// New ones.
+    /// Slices to create.
     pub(super) creates: Vec<Content>,
-    /// Existing ones as they should be.
+    /// Existing slices with their new content.
     pub(super) updates: Vec<Value>,
-    /// Existing ones that are empty.
+    /// Existing slices that are now empty.
     pub(super) deletes: Vec<Object>,
 }
 
-/// What a slice says.
+/// A slice's endpoints and ports.
 #[derive(Debug, PartialEq)]
 pub(super) struct Content {
     endpoints: Vec<Value>,
-    /// As JSON; nothing where no pod tells them.
+    /// The ports as JSON, or `None` for the empty placeholder slice.
     ports: Option<String>,
 }
 
 impl Content {
-    /// Puts it into a slice.
+    /// Writes the content into a slice.
     pub(super) fn write(self, slice: &mut Value) {
         slice["endpoints"] = self.endpoints.into();
         slice["ports"] = self.ports.and_then(|ports| serde_json::from_str(&ports).ok()).unwrap_or(Value::Null);
     }
 }
 
-/// Family of a slice's addresses.
+/// Returns the slice's IP family.
 pub(super) fn address_type(slice: &Value) -> &str {
     text(slice, "/addressType")
 }
 
-/// Places the wanted endpoints of one family into its slices, new and old.
+/// Distributes the desired endpoints of one IP family over existing and new slices.
 pub(super) fn place(wanted: Wanted, slices: Vec<Object>, labels: &Map<String, Value>) -> Placed {
     let mut placed = Placed::default();
     let mut by_ports: BTreeMap<String, Vec<Object>> = BTreeMap::new();
@@ -72,7 +72,7 @@ pub(super) fn place(wanted: Wanted, slices: Vec<Object>, labels: &Map<String, Va
     placed
 }
 
-/// A slice of the group with the endpoints it keeps.
+/// An existing slice with the endpoints that remain in it.
 struct Kept {
     slice: Object,
     endpoints: Vec<Value>,
@@ -111,7 +111,7 @@ fn place_group(
     }
 }
 
-/// Takes from the wanted endpoints those that are in this slice already.
+/// Removes the endpoints that are already in this slice from the desired set.
 fn keep(slice: Object, wanted: &mut BTreeMap<String, Value>, labels: &Map<String, Value>) -> Kept {
     let own = items(&slice, "/endpoints");
     let endpoints: Vec<Value> = own.iter().filter_map(|one| wanted.remove(text(one, "/targetRef/uid"))).collect();
@@ -136,7 +136,7 @@ fn updated(slice: &Value, endpoints: Vec<Value>, labels: &Map<String, Value>) ->
     slice
 }
 
-/// A slice that would go is written anew instead, where one is to be made.
+/// Turns pairs of a deletion and a creation into updates.
 fn reuse(placed: &mut Placed, labels: &Map<String, Value>) {
     let both = placed.creates.len().min(placed.deletes.len());
     let slices = placed.deletes.split_off(placed.deletes.len() - both);

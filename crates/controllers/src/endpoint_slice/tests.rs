@@ -1,4 +1,4 @@
-//! Slices of Services.
+//! Tests of the EndpointSlice controller.
 
 use api::{
     kinds::{
@@ -43,7 +43,7 @@ fn world(spec: Value) -> World {
     World::default().with(&SERVICE, "d", "s", service(spec)).with(&NODE, "", "n", node)
 }
 
-/// Carries out a plan: what is created gets a name of its own.
+/// Applies one plan, giving each created slice a unique name.
 fn carried_out(mut world: World) -> World {
     for (index, action) in world.plan(&CONTROLLER, &key()).actions.into_iter().enumerate() {
         world = match action {
@@ -68,7 +68,7 @@ fn created(world: &World) -> Value {
 }
 
 #[test]
-fn a_ready_pod_is_an_endpoint_of_its_service() {
+fn ready_pod_becomes_endpoint() {
     let world = world(json!({})).with(&POD, "d", "p", pod("10.1.0.1", true));
     let slice = created(&world);
     assert_eq!(slice["addressType"], "IPv4");
@@ -101,7 +101,7 @@ fn conditions_follow_readiness_and_deletion() {
 }
 
 #[test]
-fn a_service_without_endpoints_has_one_empty_slice() {
+fn service_without_endpoints_has_empty_slice() {
     let world = carried_out(world(json!({ "clusterIPs": ["None"] })));
     let slice = world.object(&ENDPOINT_SLICE, "d", "s-0");
     assert_eq!((&slice["endpoints"], &slice["ports"]), (&json!([]), &Value::Null));
@@ -114,7 +114,7 @@ fn a_service_without_endpoints_has_one_empty_slice() {
 }
 
 #[test]
-fn slices_are_filled_and_endpoints_stay_in_theirs() {
+fn fills_slices_without_moving_endpoints() {
     let name = |index: usize| format!("p{index:03}");
     let ip = |index: usize| format!("10.1.{}.{}", index / 200, index % 200 + 1);
     let world =
@@ -130,11 +130,11 @@ fn slices_are_filled_and_endpoints_stay_in_theirs() {
     let world = carried_out(world);
     assert_eq!(counts(&world), [99, 100, 50]);
     let world = world.with(&POD, "d", "q", pod("10.1.9.9", true));
-    assert_eq!(world.told(&CONTROLLER, &key()), ["update endpointslices d/s-0"], "into the fullest that has room");
+    assert_eq!(world.told(&CONTROLLER, &key()), ["update endpointslices d/s-0"], "goes into the fullest slice with capacity");
 }
 
 #[test]
-fn pods_that_name_a_port_differently_are_in_slices_of_their_own() {
+fn different_target_ports_get_separate_slices() {
     let mut other = pod("10.1.0.2", true);
     other["spec"]["containers"][0]["ports"][0]["containerPort"] = json!(9090);
     let world = world(json!({})).with(&POD, "d", "p", pod("10.1.0.1", true)).with(&POD, "d", "q", other);
@@ -143,7 +143,7 @@ fn pods_that_name_a_port_differently_are_in_slices_of_their_own() {
 }
 
 #[test]
-fn the_last_pod_with_its_ports_takes_its_slice_along() {
+fn deletes_slice_with_its_last_pod() {
     let ports = json!([
         { "name": "one", "port": 80, "targetPort": "first", "protocol": "TCP" },
         { "name": "other", "port": 81, "targetPort": "second", "protocol": "TCP" },
@@ -171,7 +171,7 @@ fn the_last_pod_with_its_ports_takes_its_slice_along() {
 }
 
 #[test]
-fn each_family_has_its_slices_and_other_services_none() {
+fn creates_slices_per_ip_family() {
     let both = world(json!({ "ipFamilies": ["IPv4", "IPv6"] })).with(&POD, "d", "p", pod("10.1.0.1", true));
     assert_eq!(both.plan(&CONTROLLER, &key()).actions.len(), 2);
     for spec in [json!({ "selector": null }), json!({ "type": "ExternalName" })] {
@@ -180,7 +180,7 @@ fn each_family_has_its_slices_and_other_services_none() {
 }
 
 #[test]
-fn a_pod_wakes_the_services_that_select_it_only_when_it_matters() {
+fn only_relevant_pod_changes_enqueue_services() {
     let world = world(json!({})).with(&SERVICE, "d", "t", service(json!({ "selector": { "app": "b" } })));
     let woken = |old: Option<Value>, new: Option<Value>| world.woken(&CONTROLLER, &POD, "d", "p", old, new);
     assert_eq!(woken(None, Some(pod("10.1.0.1", true))), [key()]);
@@ -194,7 +194,7 @@ fn a_pod_wakes_the_services_that_select_it_only_when_it_matters() {
 }
 
 #[test]
-fn a_service_that_wants_its_traffic_close_says_for_whom_endpoints_are() {
+fn sets_hints_for_traffic_distribution() {
     let hints = |wanted: Value, ready: bool| {
         let world =
             carried_out(world(json!({ "trafficDistribution": wanted })).with(&POD, "d", "p", pod("10.0.0.1", ready)));

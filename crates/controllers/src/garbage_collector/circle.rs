@@ -1,5 +1,5 @@
-//! Owners that wait for each other in a circle, and the way out: where the circle closes, a dependent holds its owner back no
-//! longer, as upstream has it. Main function: [`open`].
+//! Breaks ownership cycles during foreground deletion. As upstream, the dependent that closes the cycle stops blocking
+//! its owner.
 
 use api::{
     kinds::read::{is_true, text},
@@ -10,10 +10,10 @@ use serde_json::Value;
 use super::{FOREGROUND, metadata, owner, waits};
 use crate::{Action, View, view::Object};
 
-/// Objects looked at for one owner. A chain of owners is a few long; this ends a search that somebody made endless.
+/// The maximum number of objects visited per owner. Real chains are short; this bounds the search in a malicious one.
 const LOOKED_AT: usize = 1000;
 
-/// Frees an owner that waits for its dependents of those that wait, through others, for the owner itself.
+/// Unblocks a waiting owner from the dependents that transitively wait for that owner.
 pub(super) fn open(view: &dyn View, waiting: &Value) -> Vec<Action> {
     let held_back = held_back_by(view, waiting);
     if held_back.is_empty() {
@@ -24,7 +24,7 @@ pub(super) fn open(view: &dyn View, waiting: &Value) -> Vec<Action> {
     view.by_owner(uid).filter(closes).filter_map(|one| let_by(view, &one, uid)).collect()
 }
 
-/// UIDs of the owners that cannot go before this object has gone: its own, theirs, and so on.
+/// Returns the UIDs of all owners that this object transitively blocks.
 fn held_back_by(view: &dyn View, object: &Value) -> Vec<String> {
     let (mut found, mut next) = (Vec::new(), waiting_owners(view, object));
     while let Some(one) = next.pop().filter(|_| found.len() < LOOKED_AT) {
@@ -37,14 +37,14 @@ fn held_back_by(view: &dyn View, object: &Value) -> Vec<String> {
     found
 }
 
-/// The owners that an object holds back.
+/// Returns the owners that this object directly blocks.
 fn waiting_owners(view: &dyn View, object: &Value) -> Vec<Object> {
     let blocking = meta::owner_references(object).iter().filter(|reference| is_true(reference, "/blockOwnerDeletion"));
     let owners = blocking.filter_map(|reference| owner::find(view, meta::namespace(object), reference));
     owners.filter(|owner| waits(owner, FOREGROUND)).collect()
 }
 
-/// The dependent stays one, but its owner may go first.
+/// Clears `blockOwnerDeletion`, but keeps the owner reference.
 fn let_by(view: &dyn View, dependent: &Value, uid: &str) -> Option<Action> {
     let mut references = meta::owner_references(dependent).to_vec();
     for reference in references.iter_mut().filter(|reference| text(reference, "/uid") == uid) {

@@ -1,4 +1,4 @@
-//! The owners of an object, as a View knows them. Main type: [`Owners`].
+//! Resolves an object's owner references against a view.
 //! Spec: <https://kubernetes.io/docs/concepts/overview/working-with-objects/owners-dependents/>.
 
 use std::collections::HashSet;
@@ -13,22 +13,22 @@ use serde_json::Value;
 use super::{FOREGROUND, key_of, waits};
 use crate::{Event, Key, View, view::Object};
 
-/// What is known of one owner.
+/// The state of one owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// It is there.
+    /// The owner exists.
     Solid,
-    /// It is there and waits for its dependents to go.
+    /// The owner exists and is waiting for its dependents to be deleted.
     Waiting,
-    /// It is not there.
+    /// The owner does not exist.
     Gone,
-    /// Its kind is not served here, so nobody can say.
+    /// The owner's kind is not served, so its state is unknown.
     Unknown,
-    /// It lives in a namespace, what it owns does not: it cannot be named.
+    /// The owner is namespaced but the dependent is cluster-scoped, so the reference cannot be resolved.
     Misplaced,
 }
 
-/// An object's owner references, and what is known of each.
+/// An object's owner references, each with the owner's state.
 pub(super) struct Owners<'a>(Vec<(&'a Value, State)>);
 
 impl<'a> Owners<'a> {
@@ -63,7 +63,7 @@ impl<'a> Owners<'a> {
         self.0.iter().filter(|(_, state)| *state == State::Solid).map(|(reference, _)| *reference).collect()
     }
 
-    /// Tells of an owner that can never be found.
+    /// Returns a warning Event for a reference that can never be resolved.
     pub(super) fn misplaced(&self, object: &Value) -> Option<Event> {
         let (reference, _) = self.0.iter().find(|(_, state)| *state == State::Misplaced)?;
         let part = |field: &str| text(reference, field);
@@ -98,7 +98,7 @@ fn state(view: &dyn View, namespace: &str, reference: &Value) -> State {
     }
 }
 
-/// The owner that an object in this namespace refers to; another of its name is none.
+/// Returns the referenced owner. An object with the same name but another UID does not match.
 pub(super) fn find(view: &dyn View, namespace: &str, reference: &Value) -> Option<Object> {
     let kind = kind(view.catalog(), text(reference, "/apiVersion"), text(reference, "/kind"))
         .filter(|kind| kind.storage.is_some())?;
@@ -107,13 +107,13 @@ pub(super) fn find(view: &dyn View, namespace: &str, reference: &Value) -> Optio
     owner.filter(|owner| meta::uid(owner) == text(reference, "/uid"))
 }
 
-/// The kind of this type, where it is served.
+/// Returns the stored kind for an API version and kind, if it is served.
 pub(super) fn kind(catalog: &Catalog, api_version: &str, kind: &str) -> Option<&'static Kind> {
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     catalog.by_kind(group, version, kind).map(Kind::stored)
 }
 
-/// The keys of an object's owners.
+/// Returns the keys of an object's owners.
 pub(super) fn keys<'a>(catalog: &'a Catalog, object: &'a Value) -> impl Iterator<Item = Key> + 'a {
     let namespace = meta::namespace(object);
     meta::owner_references(object).iter().filter_map(move |reference| {
@@ -122,7 +122,7 @@ pub(super) fn keys<'a>(catalog: &'a Catalog, object: &'a Value) -> impl Iterator
     })
 }
 
-/// Whether an object keeps this owner from going first.
+/// Returns whether the object blocks this owner's deletion.
 pub(super) fn blocks(object: &Value, uid: &str) -> bool {
     let references = meta::owner_references(object).iter();
     references.filter(|reference| reference["uid"] == uid).any(|reference| reference["blockOwnerDeletion"] == true)

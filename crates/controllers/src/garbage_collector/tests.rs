@@ -1,4 +1,4 @@
-//! Who goes, who stays, who waits.
+//! Tests of background, foreground and orphan deletion.
 
 use api::kinds::{config_map::CONFIG_MAP, node::NODE, secret::SECRET};
 
@@ -35,7 +35,7 @@ fn secret(references: &[Value]) -> World {
 }
 
 #[test]
-fn what_has_no_owner_left_is_deleted() {
+fn deletes_object_without_owners() {
     let lone = secret(&[to("a", false), to("b", false)]);
     check(&lone, &own_key("s"), &["delete secrets n/s Background"]);
     check(&lone, &Key::new("", "uid/u-a"), &["delete secrets n/s Background"]);
@@ -44,7 +44,7 @@ fn what_has_no_owner_left_is_deleted() {
 }
 
 #[test]
-fn an_owner_of_the_same_name_is_another_one() {
+fn matches_owners_by_uid() {
     let again = secret(&[reference("v1", "ConfigMap", "a", "u-former", false)]).with(&CONFIG_MAP, "n", "a", json!({}));
     check(&again, &own_key("s"), &["delete secrets n/s Background"]);
     let elsewhere = secret(&[to("a", false)]).with(&CONFIG_MAP, "other", "a", json!({}));
@@ -52,7 +52,7 @@ fn an_owner_of_the_same_name_is_another_one() {
 }
 
 #[test]
-fn one_owner_is_enough_and_the_others_are_forgotten() {
+fn one_owner_keeps_object_and_stale_references_are_removed() {
     let world = secret(&[to("a", false), to("b", false)]).with(&CONFIG_MAP, "n", "a", json!({}));
     let kept = format!("patch secrets n/s {{\"metadata\":{{\"ownerReferences\":[{}]}}}}", to("a", false));
     check(&world, &own_key("s"), &[&kept]);
@@ -60,13 +60,13 @@ fn one_owner_is_enough_and_the_others_are_forgotten() {
 }
 
 #[test]
-fn an_owner_of_an_unknown_kind_is_not_taken_for_gone() {
+fn unknown_owner_kind_is_not_treated_as_deleted() {
     check(&secret(&[reference("example.com/v1", "Thing", "t", "u", false)]), &own_key("s"), &[]);
     check(&secret(&[to("a", false), reference("example.com/v1", "Thing", "t", "u", false)]), &own_key("s"), &[]);
 }
 
 #[test]
-fn a_cluster_wide_object_cannot_have_an_owner_in_a_namespace() {
+fn rejects_namespaced_owner_of_cluster_scoped_object() {
     let world = World::default().with(&NODE, "", "w", owned(&[to("a", false)]));
     let event = "event OwnerRefInvalidNamespace: ownerRef [v1/ConfigMap, namespace: , name: a, uid: u-a] does not \
                  exist in namespace \"\"";
@@ -74,7 +74,7 @@ fn a_cluster_wide_object_cannot_have_an_owner_in_a_namespace() {
 }
 
 #[test]
-fn a_foreground_owner_goes_after_those_that_block_it() {
+fn foreground_owner_waits_for_blocking_dependents() {
     let owner = || World::default().with(&CONFIG_MAP, "n", "a", dying(&[FOREGROUND, "example.com/f"]));
     let freed = "patch configmaps n/a {\"metadata\":{\"finalizers\":[\"example.com/f\"]}}";
     check(&owner(), &owner_key("a"), &[freed]);
@@ -86,7 +86,7 @@ fn a_foreground_owner_goes_after_those_that_block_it() {
     check(&deeper, &owner_key("a"), &["delete secrets n/s Foreground"]);
 }
 
-/// A ConfigMap that waits for its dependents and has an owner itself.
+/// Returns a ConfigMap in foreground deletion that has an owner itself.
 fn link(owner: &str, block: bool) -> Value {
     let mut link = dying(&[FOREGROUND]);
     link["metadata"]["ownerReferences"] = json!([to(owner, block)]);
@@ -94,7 +94,7 @@ fn link(owner: &str, block: bool) -> Value {
 }
 
 #[test]
-fn a_circle_of_owners_is_opened_where_it_closes() {
+fn breaks_ownership_cycle() {
     let circle = |closing: bool| {
         let world = World::default().with(&CONFIG_MAP, "n", "a", link("c", closing));
         world.with(&CONFIG_MAP, "n", "b", link("a", true)).with(&CONFIG_MAP, "n", "c", link("b", true))
@@ -117,7 +117,7 @@ fn a_circle_of_owners_is_opened_where_it_closes() {
 }
 
 #[test]
-fn an_orphaning_owner_frees_its_dependents_first() {
+fn orphans_dependents_before_deleting_owner() {
     let owner = || World::default().with(&CONFIG_MAP, "n", "a", dying(&[ORPHAN]));
     check(&owner(), &owner_key("a"), &["patch configmaps n/a {\"metadata\":{\"finalizers\":null}}"]);
     let held = owner().with(&SECRET, "n", "s", owned(&[to("a", true)]));
@@ -125,7 +125,7 @@ fn an_orphaning_owner_frees_its_dependents_first() {
 }
 
 #[test]
-fn what_is_going_already_is_left_alone() {
+fn ignores_terminating_objects() {
     let mut going = dying(&["example.com/f"]);
     going["metadata"]["ownerReferences"] = json!([to("a", true)]);
     let world = World::default().with(&SECRET, "n", "s", going).with(&CONFIG_MAP, "n", "a", dying(&[FOREGROUND]));
@@ -134,12 +134,12 @@ fn what_is_going_already_is_left_alone() {
 }
 
 #[test]
-fn a_change_wakes_the_object_and_those_that_wait_for_it() {
+fn change_enqueues_object_and_waiting_owners() {
     let keys = |old: Option<Value>, new: Option<Value>| World::keys(&CONTROLLER, &SECRET, "n", "s", old, new);
     let one = || owned(&[to("a", true)]);
     assert_eq!(keys(None, Some(json!({}))), []);
     assert_eq!(keys(None, Some(one())), [own_key("s")]);
-    assert_eq!(keys(Some(one()), Some(one())), [], "its owners' end wakes it");
+    assert_eq!(keys(Some(one()), Some(one())), [], "only the deletion of its owners enqueues it");
     assert_eq!(keys(Some(one()), Some(owned(&[to("b", true)]))), [owner_key("a"), own_key("s")]);
     assert_eq!(keys(Some(one()), Some(json!({}))), [owner_key("a")]);
     assert_eq!(keys(Some(one()), None), [Key::new("", "uid/u-s"), owner_key("a")]);

@@ -1,6 +1,7 @@
-//! Keeps the Service by which a Gateway has addresses of its own as [`routing::gateway::service`] wants it. Main function: [`keep`].
+//! Maintains the Service that gives a Gateway its own addresses, as specified by [`routing::gateway::service`].
 //!
-//! What others add to it stays: ranges of clients, labels, annotations. It goes with its Gateway, which owns it.
+//! Fields that others add, such as source ranges, labels and annotations, are preserved. The Gateway owns the Service,
+//! so both are deleted together.
 
 use api::kinds::read::items;
 use api::{kinds::service::SERVICE, meta};
@@ -9,10 +10,11 @@ use serde_json::{Value, json};
 
 use crate::{Action, Patch, Preconditions, Target, View, load_balancer::CLASS};
 
-/// The labels and annotations that were last written here, as JSON: those that the Gateway no longer has are taken away.
+/// Annotation with the last applied labels and annotations as JSON. Used to remove those that the Gateway no longer
+/// has.
 const APPLIED: &str = "mesh.dev/last-applied";
 
-/// What has to be done about the Service of a Gateway of this class.
+/// Returns the write that the Gateway's Service needs, if any.
 pub(super) fn keep(view: &dyn View, gateway: &Value, class: &Value) -> Option<Action> {
     let name = name(gateway);
     let there = view.get(&SERVICE, &name.namespace, &name.name);
@@ -32,7 +34,8 @@ pub(super) fn keep(view: &dyn View, gateway: &Value, class: &Value) -> Option<Ac
     (!is_as_wanted).then(|| Action::Patch { target, part: "", patch: Patch::Merge(patch(&there, wanted)), only })
 }
 
-/// No other load balancer could lead anywhere: there are no endpoints.
+/// Sets Mesh's load balancer class and the last-applied annotation. No other load balancer would work, because the
+/// Service has no endpoints.
 fn completed(mut service: Value) -> Value {
     service["spec"]["loadBalancerClass"] = CLASS.into();
     let metadata = &mut service["metadata"];
@@ -41,7 +44,7 @@ fn completed(mut service: Value) -> Value {
     service
 }
 
-/// Whether all that is wanted is there, beside what the API and others have added.
+/// Returns whether the existing value contains all desired fields. Extra fields are ignored.
 fn has(there: &Value, wanted: &Value) -> bool {
     match wanted {
         Value::Object(fields) => fields.iter().all(|(name, wanted)| has(&there[name], wanted)),
@@ -86,20 +89,20 @@ mod tests {
     }
 
     #[test]
-    fn the_service_follows_its_gateway() {
+    fn service_follows_gateway() {
         let (first, own) = (gateway(80, json!({ "team": "a" })), class("dedicated"));
         assert!(keep(&World::default(), &first, &class("")).is_none());
         let Some(Action::Create { mut object, .. }) = keep(&World::default(), &first, &own) else {
-            panic!("it is made")
+            panic!("expected a create")
         };
         assert_eq!(meta::annotation(&object, "metallb.io/loadBalancerIPs"), Some("192.0.2.1"));
         assert_eq!(meta::label(&object, "team"), Some("a"));
         object["spec"]["ports"][0]["targetPort"] = 80.into();
         object["metadata"]["labels"]["other"] = "b".into();
         let world = World::default().with(&SERVICE, "d", "gateway-a-u", object);
-        assert!(keep(&world, &first, &own).is_none(), "what others add is no change");
+        assert!(keep(&world, &first, &own).is_none(), "fields added by others cause no update");
         let changed = keep(&world, &gateway(81, json!({})), &own);
-        let Some(Action::Patch { patch: Patch::Merge(patch), .. }) = changed else { panic!("it is changed") };
+        let Some(Action::Patch { patch: Patch::Merge(patch), .. }) = changed else { panic!("expected a patch") };
         assert_eq!(patch["spec"]["ports"], json!([{ "name": "tcp-81", "port": 81, "protocol": "TCP" }]));
         let labels = &patch["metadata"]["labels"];
         assert_eq!((labels.get("team"), labels.get("other")), (Some(&Value::Null), None));

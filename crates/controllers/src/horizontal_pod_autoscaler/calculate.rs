@@ -1,4 +1,4 @@
-//! From what pods do to how many there should be. Main type: [`On`].
+//! Calculates replica counts from metric values.
 
 use api::{
     condition,
@@ -19,31 +19,31 @@ use super::{
 };
 use crate::{service_pods::is_ready, view::Object};
 
-/// How far from its target a metric may be and still be left alone.
+/// The default relative deviation from the target that causes no scaling.
 const TOLERANCE: f64 = 0.1;
 
-/// So long after its start a pod may be busy with that alone: its CPU counts only once it has been ready for a whole measurement.
+/// For this long after a pod starts, its CPU samples count only if it was ready for the whole sample window.
 const CPU_INITIALIZATION: SignedDuration = SignedDuration::from_mins(5);
 
-/// A pod that is not ready, and was last said to be so within this time of its start, never was ready.
+/// An unready pod whose Ready condition last changed within this time of its start has never been ready.
 const INITIAL_READINESS: SignedDuration = SignedDuration::from_secs(30);
 
-/// More pods than this nobody can ask for.
+/// The largest possible replica count.
 const MOST: f64 = i32::MAX as f64;
 
-/// What is scaled.
+/// The scale target's pods and replica counts.
 #[derive(Debug)]
 pub(super) struct On<'a> {
     pods: &'a [Object],
     now: Timestamp,
-    /// How many pods are wanted now, and how many there are.
+    /// The replica count in the target's spec, followed by the one in its status.
     current: i64,
     there: i64,
-    /// Ratios that are near enough to 1.
+    /// The range of usage ratios that causes no scaling.
     tolerated: (f64, f64),
 }
 
-/// Pods by what can be said of them.
+/// Pods grouped by whether their samples are usable.
 #[derive(Debug, Default)]
 struct Grouped<'a> {
     ready: usize,
@@ -51,7 +51,7 @@ struct Grouped<'a> {
     missing: Vec<&'a str>,
 }
 
-/// A size, and the average that it follows from.
+/// A replica count and the metric value that it was derived from.
 pub(super) type Size<T> = Result<(i64, T), String>;
 
 impl<'a> On<'a> {
@@ -68,7 +68,7 @@ impl<'a> On<'a> {
         (self.tolerated.0..=self.tolerated.1).contains(&ratio)
     }
 
-    /// By how much of what they ask for pods use, in percent; tells that, and the average in thousandths.
+    /// Scales on usage as a percentage of requests. Also returns that percentage and the average usage in milli-units.
     pub(super) fn by_utilization(
         &self,
         mut figures: Figures,
@@ -97,7 +97,7 @@ impl<'a> On<'a> {
         )
     }
 
-    /// By what each does on average, in thousandths.
+    /// Scales on the per-pod average, in milli-units.
     pub(super) fn by_average(&self, mut figures: Figures, resource: &str, target: i64) -> Size<i64> {
         let grouped = self.group(&mut figures, resource)?;
         self.by_pods(
@@ -111,8 +111,8 @@ impl<'a> On<'a> {
         )
     }
 
-    /// Pods of which nothing is known are taken to do what speaks against the change: `full` where there would be fewer, nothing where
-    /// there would be more.
+    /// Treats pods without samples conservatively: they are assumed to use `full` when scaling down, and nothing when
+    /// scaling up.
     fn by_pods<T>(
         &self,
         mut figures: Figures,
@@ -142,7 +142,7 @@ impl<'a> On<'a> {
         Ok((if self.tolerates(second) || turned || against { self.current } else { size }, told))
     }
 
-    /// By one value for all, which grows with the pods' number.
+    /// Scales the number of ready pods by the ratio of a single value to its target.
     pub(super) fn by_value(&self, value: i64, target: i64) -> Size<i64> {
         let ratio = value as f64 / target as f64;
         if self.tolerates(ratio) {
@@ -155,7 +155,7 @@ impl<'a> On<'a> {
         Ok((whole(ratio * ready as f64), value))
     }
 
-    /// By one value that the pods share.
+    /// Scales on a single value divided among the pods.
     pub(super) fn by_share(&self, value: i64, target: i64) -> (i64, i64) {
         let there = self.there.max(1);
         let ratio = value as f64 / (target as f64 * there as f64);
@@ -163,7 +163,7 @@ impl<'a> On<'a> {
         (size, (value as f64 / there as f64).ceil() as i64)
     }
 
-    /// Sorts the pods, and forgets what those do that do not count.
+    /// Groups the pods and drops the samples of those that do not count.
     fn group(&self, figures: &mut Figures, resource: &str) -> Result<Grouped<'a>, String> {
         if self.pods.is_empty() {
             return Err(NO_PODS.to_owned());
@@ -187,7 +187,7 @@ impl<'a> On<'a> {
         if figures.is_empty() { Err(none.to_owned()) } else { Ok(grouped) }
     }
 
-    /// Whether what a pod computes may be its start.
+    /// Returns whether the pod's CPU sample may include its startup.
     fn is_starting(&self, pod: &Value, figure: &Figure) -> bool {
         let time = |text: &str| meta::parse_time(text);
         let (Some(ready), Some(started)) = (condition::of(pod, "Ready"), time(text(pod, "/status/startTime"))) else {
@@ -213,7 +213,8 @@ fn average(figures: &Figures) -> i64 {
     i64::try_from(sum / figures.len().max(1) as i128).unwrap_or(i64::MAX)
 }
 
-/// What a pod asks for, in thousandths: as a whole where it says so, or all of its containers, or one of them.
+/// Returns a pod's request in milli-units: that of the named container, or else the pod-level request or the sum over
+/// its containers.
 fn request(pod: &Value, container: Option<&str>, resource: &str) -> Result<i64, String> {
     let (name, spec) = (meta::name(pod), &pod["spec"]);
     if container.is_none() && amounts::asks_as_a_whole(spec) {

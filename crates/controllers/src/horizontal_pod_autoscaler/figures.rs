@@ -1,5 +1,5 @@
-//! What is asked for a metric, and how the answers read. Main items: [`question`], [`Figures`]. Spec:
-//! <https://github.com/kubernetes/metrics/tree/master/pkg/apis>.
+//! Builds metrics API requests and parses their responses.
+//! Spec: <https://github.com/kubernetes/metrics/tree/master/pkg/apis>.
 
 use std::collections::BTreeMap;
 
@@ -14,13 +14,13 @@ use api::{
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
-/// Versions of custom metrics, the preferred first.
+/// The custom metrics API versions, in order of preference.
 const CUSTOM: [&str; 2] = ["v1beta2", "v1beta1"];
 
-/// Over how long a custom metric was measured where it does not say.
+/// The default sample window of a custom metric.
 const WINDOW: SignedDuration = SignedDuration::from_mins(1);
 
-/// What one pod does, in thousandths.
+/// One pod's metric sample, in milli-units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Figure {
     pub(super) value: i64,
@@ -28,24 +28,24 @@ pub(super) struct Figure {
     pub(super) window: SignedDuration,
 }
 
-/// By pods' names.
+/// Samples by pod name.
 pub(super) type Figures = BTreeMap<String, Figure>;
 
-/// About whose metrics somebody asks.
+/// The scope of a metrics request.
 #[derive(Clone, Copy, Debug)]
 pub struct Question<'a> {
     /// The autoscaler's namespace.
     pub namespace: &'a str,
-    /// Which pods are meant.
+    /// The label selector of the target's pods.
     pub selector: &'a str,
-    /// Which kinds there are.
+    /// The served kinds.
     pub catalog: &'a Catalog,
 }
 
-/// The path under which a metric is told. `serves` says whether there is somebody who answers for a group and version.
+/// Returns the API path that serves a metric. `serves` reports whether an API group and version is registered.
 ///
 /// # Errors
-/// Nobody answers, or it names a kind that is not there.
+/// Fails if no custom metrics API is registered, or the metric names an unknown kind.
 pub fn question(metric: &Value, about: Question<'_>, serves: impl Fn(&str, &str) -> bool) -> Result<String, String> {
     let Question { namespace, selector, catalog } = about;
     let selector = escaped(selector);
@@ -78,7 +78,7 @@ pub fn question(metric: &Value, about: Question<'_>, serves: impl Fn(&str, &str)
     }
 }
 
-/// The part of a path that names an object; a namespace is only ever the autoscaler's own.
+/// Returns the path segment for an object. A Namespace always means the autoscaler's own.
 fn described(object: &Value, catalog: &Catalog) -> Result<String, String> {
     let (version, kind) = (text(object, "/apiVersion"), text(object, "/kind"));
     let (group, _) = version.split_once('/').unwrap_or_default();
@@ -90,13 +90,13 @@ fn described(object: &Value, catalog: &Catalog) -> Result<String, String> {
     Ok(format!("{}/{}/", found.group_resource(), escaped(text(object, "/name"))))
 }
 
-/// As part of a URL.
+/// Percent-encodes text for a URL.
 fn escaped(text: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
     text.bytes().map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
 }
 
-/// What pods use of a resource, all of each or one container. Of a pod that does not tell all nothing is known.
+/// Returns each pod's usage of a resource, for all containers or the named one. Skips pods with incomplete data.
 pub(super) fn of_resource(told: &Value, resource: &str, container: Option<&str>) -> Result<Figures, String> {
     let all = some(told, "resource")?;
     let figure = |pod: &Value| {
@@ -112,7 +112,7 @@ pub(super) fn of_resource(told: &Value, resource: &str, container: Option<&str>)
     Ok(all.iter().filter_map(figure).collect())
 }
 
-/// What a custom metric says of pods.
+/// Parses a custom metric's per-pod samples.
 pub(super) fn of_pods(told: &Value) -> Result<Figures, String> {
     let figure = |one: &Value| {
         let window = one.get("windowSeconds").and_then(Value::as_i64).map_or(WINDOW, SignedDuration::from_secs);
@@ -122,7 +122,7 @@ pub(super) fn of_pods(told: &Value) -> Result<Figures, String> {
     Ok(some(told, "custom")?.iter().filter_map(figure).collect())
 }
 
-/// The value of an object's metric: a list of one.
+/// Parses an object metric, which must be a list of one value.
 pub(super) fn of_object(told: &Value) -> Result<i64, String> {
     let all = some(told, "custom")?;
     let [only] = all else {
@@ -131,10 +131,10 @@ pub(super) fn of_object(told: &Value) -> Result<i64, String> {
             all.len()
         ));
     };
-    only.get("value").and_then(milli).ok_or_else(|| "the custom metrics API told no value".to_owned())
+    only.get("value").and_then(milli).ok_or_else(|| "the custom metrics API returned no value".to_owned())
 }
 
-/// The sum of the values of an external metric.
+/// Sums the values of an external metric.
 pub(super) fn of_outside(told: &Value) -> Result<i64, String> {
     let values = some(told, "external")?.iter().filter_map(|one| milli(one.get("value")?));
     Ok(values.fold(0, i64::saturating_add))

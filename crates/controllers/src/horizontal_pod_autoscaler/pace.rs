@@ -1,5 +1,5 @@
-//! How fast a size may follow what metrics ask for: windows that calm it, and policies that bound each step. Main type: [`Memory`]. Spec:
-//! <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/#configurable-scaling-behavior>.
+//! Limits the rate of scaling with stabilization windows and scaling policies.
+//! Spec: <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/#configurable-scaling-behavior>.
 
 use api::kinds::{
     read::{items, text},
@@ -8,31 +8,32 @@ use api::kinds::{
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
-/// For how long the highest wish stands before there are fewer pods, where nothing else is said.
+/// The default stabilization window for scaling down.
 const CALM_DOWN: SignedDuration = SignedDuration::from_mins(5);
 
-/// No window and no policy looks back further: the API allows none.
+/// How long history is retained. The API allows no longer window or period.
 const MEMORY: SignedDuration = SignedDuration::from_hours(1);
 
-/// Without behaviour there may be twice as many pods at once, or this many.
+/// Without `spec.behavior`, one step can double the replicas or scale up to this many.
 const ALWAYS_ALLOWED: i64 = 4;
 
-/// What was wished for and done lately, for one autoscaler.
+/// One autoscaler's recent recommendations and scale events.
 ///
-/// It lives with the leader. A new one begins with the size that it finds as the only wish, so that nothing shrinks before the window has
-/// passed again; and it allows the policies' whole steps at once, whatever was done before.
+/// Only the leader holds this state. A new leader starts with the current replica count as its only recommendation, so
+/// it does not scale down until the window has passed again. It allows a full policy step at once, regardless of
+/// earlier scaling.
 #[derive(Clone, Debug, Default)]
 pub struct Memory {
     wishes: Vec<(Timestamp, i64)>,
-    /// By how much there were more, and fewer.
+    /// Scale-up events, followed by scale-down events, each with its change in replicas.
     grown: Vec<(Timestamp, i64)>,
     shrunk: Vec<(Timestamp, i64)>,
 }
 
-/// A reason and a sentence.
+/// A condition's reason and message.
 type Why = (&'static str, &'static str);
 
-/// A size that may be had now.
+/// The replica count after stabilization and rate limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Paced {
     pub(super) replicas: i64,
@@ -58,7 +59,7 @@ const TOO_MANY: Why = ("TooManyReplicas", "the desired replica count is more tha
 const TOO_FEW: Why = ("TooFewReplicas", "the desired replica count is less than the minimum replica count");
 
 impl Memory {
-    /// The first wish is what there is.
+    /// Prunes old history, and seeds an empty one with the current replica count.
     pub(super) fn begin(&mut self, current: i64, now: Timestamp) {
         for list in [&mut self.wishes, &mut self.grown, &mut self.shrunk] {
             list.retain(|(at, _)| now.duration_since(*at) <= MEMORY);
@@ -68,7 +69,7 @@ impl Memory {
         }
     }
 
-    /// A size was changed.
+    /// Records a scale event.
     pub fn scaled(&mut self, from: i64, to: i64, now: Timestamp) {
         match to > from {
             true => self.grown.push((now, to - from)),
@@ -76,7 +77,7 @@ impl Memory {
         }
     }
 
-    /// What may be had of a wish.
+    /// Applies stabilization and rate limits to a recommendation.
     pub(super) fn pace(
         &mut self,
         behavior: Option<&Value>,
@@ -107,7 +108,7 @@ impl Memory {
         self.recent(now, window).fold(wish, i64::max)
     }
 
-    /// The size, moved no further than all recent wishes agree on.
+    /// Moves the replica count only as far as all recommendations in the window allow.
     fn calmed(&self, rules: &Value, (current, wish): (i64, i64), now: Timestamp) -> (i64, Why) {
         let window = |direction: &str| {
             let seconds = rules.pointer(&format!("/{direction}/stabilizationWindowSeconds")).and_then(Value::as_i64);
@@ -119,7 +120,7 @@ impl Memory {
         (current.max(lowest).min(highest), if wish >= current { CALMED_UP } else { CALMED_DOWN })
     }
 
-    /// The least and the most that may be had now, and why not more of a change.
+    /// Returns the allowed range of replicas, and the reason for the limit.
     fn bounds(
         &self,
         rules: &Value,
@@ -158,7 +159,7 @@ impl Memory {
 fn more(from: i64, policy: &Value) -> i64 {
     let value = count(policy, "/value");
     match text(policy, "/type") {
-        // Rounded up: else few pods would never become more.
+        // Round up, or a small replica count would never grow.
         "Percent" => (from as f64 * (1.0 + value as f64 / 100.0)).ceil() as i64,
         _ => from + value,
     }
@@ -179,6 +180,6 @@ fn usual_bounds(current: i64, wish: i64, least: i64, most: i64) -> ((i64, i64), 
         false if most > limit => TOO_FAST_UP,
         false => TOO_MANY,
     };
-    // More than may be had at once can be the least only where it was raised since.
+    // The minimum exceeds the step limit only if it was raised since the last run.
     ((least, most.min(limit).max(least)), why)
 }

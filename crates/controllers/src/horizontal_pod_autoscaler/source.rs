@@ -1,4 +1,4 @@
-//! One metric of an autoscaler: what size it asks for, and what is told of it. Main function: [`weigh`].
+//! Evaluates one autoscaler metric into a proposed replica count and a status entry.
 
 use api::{
     kinds::read::{items, text},
@@ -8,32 +8,32 @@ use serde_json::{Value, json};
 
 use super::{calculate::On, figures};
 
-/// What a metric asks for.
+/// The replica count that one metric proposes.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Proposal {
     pub(super) replicas: i64,
-    /// The metric, as people are told of it.
+    /// The metric's description, for Events and conditions.
     pub(super) metric: String,
-    /// Its entry in the status.
+    /// The metric's entry in `status.currentMetrics`.
     pub(super) status: Value,
 }
 
-/// Why a metric asks for nothing.
+/// Why a metric produced no proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Failure {
     pub(super) reason: &'static str,
     pub(super) why: String,
-    /// The same, as part of what is told of all metrics.
+    /// The error with the metric's name, for the summary of all metrics.
     pub(super) whole: String,
 }
 
-/// What was told of a metric.
+/// The metrics API response for one metric.
 type Answer = Result<Value, String>;
 
-/// What comes of a metric: a size, its name, and its present value.
+/// A metric's proposed replica count, description and current value.
 type Weighed = Result<(i64, String, Value), String>;
 
-/// Weighs what was told of a metric.
+/// Computes a proposal from a metrics API response.
 pub(super) fn weigh(metric: &Value, answer: &Answer, on: &On<'_>) -> Result<Proposal, Failure> {
     let sort = text(metric, "/type");
     let (field, reason, weighed, of) = match sort {
@@ -149,7 +149,7 @@ fn custom(why: &str) -> String {
     format!("unable to fetch metrics from custom metrics API: {why}")
 }
 
-/// A target, in thousandths.
+/// Returns a positive target value in milli-units.
 fn target(source: &Value, field: &str) -> Option<i64> {
     let target = Quantity::from_json(source.get("target")?.get(field)?).ok()?.milli_value();
     Some(target).filter(|target| *target > 0)
@@ -163,7 +163,7 @@ fn outside(source: &Value) -> String {
     format!("external metric {}({})", text(source, "/metric/name"), selector(source))
 }
 
-/// As Go prints a selector.
+/// Formats the metric's selector as Go prints it.
 fn selector(source: &Value) -> String {
     let Some(selector) = source.pointer("/metric/selector").filter(|one| one.is_object()) else {
         return "nil".to_owned();

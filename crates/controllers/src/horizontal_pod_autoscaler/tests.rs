@@ -1,4 +1,4 @@
-//! Single decisions: what autoscalers make of what their pods do.
+//! Tests of single autoscaling decisions.
 
 use std::sync::Arc;
 
@@ -8,10 +8,11 @@ fn at(second: i64) -> Timestamp {
     Timestamp::from_second(second).expect("a time")
 }
 
-/// When decisions are made: pods started long before.
+/// The time of the decisions, long after the pods started.
 const NOW: i64 = 10_000;
 
-/// A pod that asks for 100m, in a state: `ready`, `unready` since its start, `Pending`, `Failed`, or `leaving`.
+/// Returns a pod that requests 100m CPU. `state` is `ready`, `unready` (since it started), `Pending`, `Failed` or
+/// `leaving`.
 fn pod(name: &str, state: &str) -> Object {
     let phase = if ["Pending", "Failed"].contains(&state) { state } else { "Running" };
     let ready = if state == "ready" { "True" } else { "False" };
@@ -28,7 +29,7 @@ fn pod(name: &str, state: &str) -> Object {
     Arc::new(pod)
 }
 
-/// What `metrics.k8s.io` tells of pods.
+/// Returns a `metrics.k8s.io` response for the pods.
 fn used(pods: &[(&str, &str)]) -> Result<Value, String> {
     let each = |(name, cpu): &(&str, &str)| {
         json!({
@@ -39,7 +40,7 @@ fn used(pods: &[(&str, &str)]) -> Result<Value, String> {
     Ok(json!({ "items": pods.iter().map(each).collect::<Vec<_>>() }))
 }
 
-/// A metric of how busy CPUs are.
+/// Returns a CPU utilization metric.
 fn cpu(percent: i64) -> Value {
     let target = json!({ "type": "Utilization", "averageUtilization": percent });
     json!({ "type": "Resource", "resource": { "name": "cpu", "target": target } })
@@ -55,7 +56,7 @@ struct Case {
     now: i64,
 }
 
-/// Up to 10 of so many ready pods, each of which uses so much.
+/// Returns a case with `size` ready pods that each use `uses`, and at most 10 replicas.
 fn case(size: i64, uses: &str) -> Case {
     let names: Vec<String> = (0..size).map(|at| format!("p{at}")).collect();
     let all: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), uses)).collect();
@@ -68,7 +69,7 @@ fn case(size: i64, uses: &str) -> Case {
         pods: names.iter().map(|name| pod(name, "ready")).collect(),
         answers: vec![used(&all)],
         rivals: Vec::new(),
-        // It has been there for longer than any window.
+        // The autoscaler is older than any stabilization window.
         memory: Memory::default(),
         now: NOW,
     }
@@ -98,7 +99,7 @@ impl Case {
         (decide(&seen, &mut self.memory, &mut outcome), outcome)
     }
 
-    /// Decides, and does it.
+    /// Makes a decision and applies it.
     fn step(&mut self) -> i64 {
         let before = count(&self.scale, "/spec/replicas");
         let Some(wanted) = self.decide().0 else { return before };
@@ -108,7 +109,7 @@ impl Case {
     }
 }
 
-/// The size that is wanted, and the reasons of `AbleToScale`, `ScalingActive` and `ScalingLimited`.
+/// Checks the desired replica count and the reasons of `AbleToScale`, `ScalingActive` and `ScalingLimited`.
 fn check(name: &str, mut case: Case, size: Option<i64>, reasons: [&str; 3]) {
     let (wanted, outcome) = case.decide();
     assert_eq!(wanted.map(|wanted| wanted.replicas), size, "{name}: {:#}", outcome.status);
@@ -123,7 +124,7 @@ const READY: &str = "ReadyForNewScale";
 const WITHIN: &str = "DesiredWithinRange";
 
 #[test]
-fn there_are_as_many_pods_as_are_busy() {
+fn scales_with_utilization() {
     let calm =
         json!({ "scaleUp": rules(0, "Max", json!([])), "scaleDown": rules(0, "Max", json!([percent(100, 15)])) });
     let down = |case: Case| case.spec("behavior", calm.clone());
@@ -147,7 +148,7 @@ fn there_are_as_many_pods_as_are_busy() {
 }
 
 #[test]
-fn pods_of_which_nothing_is_known_speak_against_a_change() {
+fn pods_without_metrics_dampen_scaling() {
     let now = |case: Case| {
         case.spec("behavior", json!({ "scaleUp": rules(0, "Max", json!([percent(900, 15)])), "scaleDown": rules(0, "Max", json!([percent(100, 15)])) }))
     };
@@ -163,11 +164,11 @@ fn pods_of_which_nothing_is_known_speak_against_a_change() {
     check("pending, idle", with("10m", "Pending"), Some(1), [READY, VALID, WITHIN]);
     check("failed", with("150m", "Failed"), Some(6), [READY, VALID, WITHIN]);
     check("on its way out", with("25m", "leaving"), Some(1), [READY, VALID, WITHIN]);
-    // Never ready: what it computes is its start.
+    // The pod was never ready, so its CPU usage is from startup.
     let starting =
         with("50m", "unready").with(|case| case.answers = vec![used(&[("p0", "50m"), ("p1", "50m"), ("other", "1")])]);
     check("starting", starting, None, [READY, VALID, WITHIN]);
-    // Ready since a moment ago: the measurement is older than that.
+    // The pod just became ready, so the sample predates readiness.
     let young = case(1, "900m").with(|case| {
         let started = json!({ "phase": "Running", "startTime": meta::time(at(NOW - 60)), "conditions": [
             { "type": "Ready", "status": "True", "lastTransitionTime": meta::time(at(NOW - 10)) },
@@ -178,7 +179,7 @@ fn pods_of_which_nothing_is_known_speak_against_a_change() {
 }
 
 #[test]
-fn what_cannot_be_found_out_is_told() {
+fn reports_metric_errors() {
     let message = |mut case: Case, kind: &str| {
         let (_, outcome) = case.decide();
         let events: Vec<String> =
@@ -211,7 +212,7 @@ fn what_cannot_be_found_out_is_told() {
 }
 
 #[test]
-fn the_neediest_metric_counts_and_one_that_fails_lets_nothing_shrink() {
+fn highest_metric_wins_and_failure_blocks_scale_down() {
     let memory = json!({ "type": "Resource", "resource": { "name": "memory", "target": { "type": "AverageValue", "averageValue": "1Mi" } } });
     let both = |uses: &str| {
         case(2, uses).spec("metrics", json!([cpu(50), memory])).with(|case| case.answers.push(case.answers[0].clone()))
@@ -229,7 +230,7 @@ fn the_neediest_metric_counts_and_one_that_fails_lets_nothing_shrink() {
 }
 
 #[test]
-fn others_tell_metrics_of_objects_and_queues() {
+fn scales_on_object_and_external_metrics() {
     let of = |metric: Value, answer: Value, size: i64, named: &str| {
         let mut case = case(2, "0").spec("metrics", json!([metric])).with(|case| case.answers = vec![Ok(answer)]);
         let (wanted, _) = case.decide();
@@ -270,7 +271,7 @@ fn rules(window: i64, select: &str, policies: Value) -> Value {
     json!({ "stabilizationWindowSeconds": window, "selectPolicy": select, "policies": policies })
 }
 
-/// Sizes of decisions 15 seconds apart, from 8 pods that do nothing or 2 that do all they can.
+/// Returns the replica counts of decisions 15 seconds apart. `start` is the initial count and each pod's usage.
 fn sizes(behavior: Option<Value>, start: (i64, &str), steps: usize) -> Vec<i64> {
     let mut case = case(start.0, start.1).spec("maxReplicas", 40.into());
     if let Some(behavior) = behavior {
@@ -287,7 +288,7 @@ fn sizes(behavior: Option<Value>, start: (i64, &str), steps: usize) -> Vec<i64> 
 }
 
 #[test]
-fn behaviour_sets_the_pace() {
+fn behavior_limits_scaling_rate() {
     let pods = |value: i64, seconds: i64| json!({ "type": "Pods", "value": value, "periodSeconds": seconds });
     let up =
         |rules: Value| Some(json!({ "scaleUp": rules, "scaleDown": self::rules(0, "Max", json!([percent(100, 15)])) }));

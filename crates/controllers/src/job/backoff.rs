@@ -1,5 +1,4 @@
-//! How long a Job waits before it tries again: twice as long after each failure. Nothing is remembered: it is worked out
-//! from the pods that are there. Main functions: [`until`], [`until_for`].
+//! Exponential backoff between a Job's failed pods. It is derived from the existing pods, so no state is kept.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/job/#pod-backoff-failure-policy>.
 
 use api::{
@@ -17,15 +16,15 @@ use super::{
     seen::{Seen, is_succeeded},
 };
 
-/// Wait after the first failure, in seconds.
+/// The delay after the first failure.
 const FIRST_SECONDS: i64 = 10;
 
-/// Longest wait, in seconds.
+/// The maximum delay.
 const LONGEST_SECONDS: i64 = 600;
 
-/// Until when no pod is made, after the failures since the last success.
+/// Returns when the backoff for the failures since the last success expires.
 pub(super) fn until(seen: &Seen<'_>) -> Option<Timestamp> {
-    // What was taken back before it ended is no failure.
+    // A pod that the controller deleted before it finished is not a failure.
     let failed = |pod: &Value| {
         let counted = is_tracked(pod) || !meta::is_being_deleted(pod);
         seen.is_failed(pod) && counted
@@ -37,13 +36,13 @@ pub(super) fn until(seen: &Seen<'_>) -> Option<Timestamp> {
     Some(after(*last, i64::try_from(since.len()).unwrap_or(i64::MAX)))
 }
 
-/// Until when no pod takes the place of this one, the last of its index that failed.
+/// Returns when this pod, the latest failure of its index, can be replaced.
 pub(super) fn until_for(pod: &Value) -> Timestamp {
     let (counted, ignored) = failures(pod);
     after(finished(pod), counted + ignored + 1)
 }
 
-/// How often pods of its index had failed before it: such as counted, and others.
+/// Returns the counted and the ignored failures of the pod's index before this pod.
 pub(super) fn failures(pod: &Value) -> (i64, i64) {
     let number = |name: &str| meta::annotation(pod, name).and_then(|text| text.parse::<i32>().ok()).unwrap_or_default();
     (i64::from(number(INDEX_FAILURES).max(0)), i64::from(number(INDEX_IGNORED).max(0)))
@@ -55,7 +54,8 @@ fn after(last: Timestamp, failures: i64) -> Timestamp {
     last.saturating_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX)
 }
 
-/// When a pod ended: its last container, else since when it is not ready, else when its deletion began.
+/// Returns when a pod finished: when its last container exited, or else when it became unready, was deleted or was
+/// created.
 pub(super) fn finished(pod: &Value) -> Timestamp {
     let containers = items(pod, "/status/containerStatuses").iter();
     let ends: Option<Vec<Timestamp>> =

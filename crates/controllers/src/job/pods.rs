@@ -1,4 +1,4 @@
-//! The pods a Job wants: made, and deleted where they are too many. Main functions: [`manage`], [`stop`].
+//! Creates a Job's pods and deletes excess ones.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/job/#parallel-jobs>,
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/job/#pod-replacement-policy>.
 
@@ -27,13 +27,13 @@ use crate::{
     workload::{News, fresh_name_from, pod_of, without_made_name},
 };
 
-/// Variable that tells a container its index.
+/// The environment variable that holds the completion index.
 const VARIABLE: &str = "JOB_COMPLETION_INDEX";
 
-/// Bytes of the start of a pod's name, before the letters that are its own.
+/// The maximum length of a pod name before its generated suffix.
 const STEM_BYTES: usize = 58;
 
-/// What brings the pods that are there nearer to those wanted.
+/// Creates or deletes pods to approach the desired number.
 pub(super) fn manage(view: &dyn View, seen: &Seen<'_>) -> Plan {
     if is_true(seen.job, "/spec/suspend") {
         let all = seen.active.iter().take(BURST);
@@ -52,7 +52,7 @@ pub(super) fn manage(view: &dyn View, seen: &Seen<'_>) -> Plan {
     }
 }
 
-/// How many pods should run now.
+/// Returns how many pods should be active now.
 fn wanted(seen: &Seen<'_>) -> usize {
     let parallelism = usize::try_from(count(seen.job, "/spec/parallelism")).unwrap_or_default();
     match seen.completions {
@@ -62,11 +62,11 @@ fn wanted(seen: &Seen<'_>) -> usize {
     }
 }
 
-/// Pods that are too many: without a place, of the same index as another, or beyond the number.
+/// Returns the excess pods: those with an invalid or duplicate index, and those above the desired number.
 fn surplus<'a>(seen: &Seen<'a>, wanted: usize) -> Vec<&'a Object> {
     let ranked = rank::ranked(&seen.active, &[], seen.now);
     let mut places = BTreeSet::new();
-    // Those that go first stand first: of the same index the last one stays.
+    // Pods are ranked in deletion order, so the last pod of each index stays.
     let stays = |pod: &&Object| seen.has_place(pod) && (!seen.indexed || places.insert(index_of(pod)));
     let (stay, mut go): (Vec<&Object>, Vec<&Object>) = ranked.into_iter().rev().partition(stays);
     let more = seen.active.len().saturating_sub(wanted + go.len());
@@ -74,7 +74,7 @@ fn surplus<'a>(seen: &Seen<'a>, wanted: usize) -> Vec<&'a Object> {
     go
 }
 
-/// Deletes a pod whose end is not to count: first it is let go.
+/// Deletes a pod without counting it, by removing its finalizer first.
 fn take_back(seen: &Seen<'_>, pod: &Object) -> Vec<Action> {
     let news = News::normal("SuccessfulDelete", format!("Deleted pod: {}", meta::name(pod)));
     let news = news.tell(seen.job, NAME);
@@ -88,7 +88,7 @@ fn delete(pod: &Value) -> Action {
     Action::Delete { target: Target::of(&POD, pod), only: Preconditions::uid(pod), propagation: None }
 }
 
-/// Deletes what still runs of a Job that ends.
+/// Deletes the active pods of a Job that is finishing.
 pub(super) fn stop(seen: &Seen<'_>) -> Vec<Action> {
     let one = |pod: &&Object| {
         let news = News::normal("SuccessfulDelete", format!("Deleted pod: {}", meta::name(pod)));
@@ -121,7 +121,7 @@ fn create(view: &dyn View, seen: &Seen<'_>, missing: usize) -> Plan {
     Plan { actions, wake_at }
 }
 
-/// Where each index fails by itself, each waits by itself too.
+/// Creates pods for a Job with `backoffLimitPerIndex`, where each index has its own backoff.
 fn indexes_apart(view: &dyn View, seen: &Seen<'_>, batch: usize, mut actions: Vec<Action>) -> Plan {
     let replaced = replaced(seen);
     let until = |index: &i64| replaced.get(index).map_or(Timestamp::MIN, |pod| backoff::until_for(pod));
@@ -133,13 +133,13 @@ fn indexes_apart(view: &dyn View, seen: &Seen<'_>, batch: usize, mut actions: Ve
     Plan { actions, wake_at: more.or_else(|| waiting.iter().map(until).min()) }
 }
 
-/// How many pods to make now: twice as many as the time before, and one where that failed.
+/// Returns the slow-start batch size. It doubles each run, and is one after a failed creation.
 fn batch(seen: &Seen<'_>, missing: usize, failed: bool) -> usize {
     let there = seen.active.len() + usize::try_from(seen.succeeded).unwrap_or_default();
     missing.min(if failed { 1 } else { there + 1 }).min(BURST)
 }
 
-/// Indexes without a pod that are neither done nor lost.
+/// Returns the indexes that have no pod and have neither completed nor failed.
 fn open_indexes(seen: &Seen<'_>) -> Vec<i64> {
     let running = seen.active.iter().copied().filter_map(|pod| index_of(pod));
     let going = seen.terminating().filter(|_| seen.only_failed).filter_map(|pod| index_of(pod));
@@ -148,7 +148,8 @@ fn open_indexes(seen: &Seen<'_>) -> Vec<i64> {
     taken.missing(seen.completions.unwrap_or_default()).take(BURST).collect()
 }
 
-/// By index, the failed pod whose place is to be taken: it is kept until another has its number of failures.
+/// Returns the failed pod to replace for each index. That pod is retained until its replacement carries its failure
+/// count.
 pub(super) fn replaced<'a>(seen: &Seen<'a>) -> BTreeMap<i64, &'a Object> {
     let mut last: BTreeMap<i64, &Object> = BTreeMap::new();
     let Some(lost) = &seen.lost else { return last };
@@ -170,7 +171,7 @@ pub(super) fn replaced<'a>(seen: &Seen<'a>) -> BTreeMap<i64, &'a Object> {
     last
 }
 
-/// One pod; of an index, in the place of another perhaps.
+/// Creates one pod. For an Indexed Job, `index` holds its index and the pod it replaces, if any.
 fn pod(view: &dyn View, seen: &Seen<'_>, at: usize, index: Option<(i64, Option<&Object>)>) -> Action {
     let mut template = seen.job.pointer("/spec/template").cloned().unwrap_or_default();
     if let Some((index, before)) = index {
@@ -191,7 +192,7 @@ fn pod(view: &dyn View, seen: &Seen<'_>, at: usize, index: Option<(i64, Option<&
     action.then(news.tell(seen.job, NAME))
 }
 
-/// Tells a pod its index, in every way there is.
+/// Sets the completion index in the pod's environment, hostname, labels and annotations.
 fn number(seen: &Seen<'_>, template: &mut Value, index: i64, before: Option<&Object>) {
     for list in ["/spec/initContainers", "/spec/containers"] {
         let containers = template.pointer_mut(list).and_then(Value::as_array_mut);
@@ -222,7 +223,7 @@ fn number(seen: &Seen<'_>, template: &mut Value, index: i64, before: Option<&Obj
     }
 }
 
-/// A container that has the variable keeps its own.
+/// Adds the index variable, unless the container defines it.
 fn tell(container: &mut Value) {
     let Some(container) = container.as_object_mut() else { return };
     let Some(list) = container.entry("env").or_insert_with(|| json!([])).as_array_mut() else { return };

@@ -1,5 +1,5 @@
-//! Which rule of a Job's policies holds: of failure for a pod, of success for its indexes. Main functions: [`matched`],
-//! [`met`]. Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/job/#pod-failure-policy>,
+//! Evaluates a Job's pod failure policy and success policy.
+//! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/job/#pod-failure-policy>,
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/job/#success-policy>.
 
 use api::{
@@ -11,15 +11,15 @@ use api::{
 };
 use serde_json::Value;
 
-/// A rule that a failed pod falls under.
+/// The failure policy rule that a failed pod matches.
 pub(super) struct Matched {
-    /// What it asks for.
+    /// The rule's action.
     pub(super) action: String,
-    /// Why, where the Job fails for it.
+    /// The condition message, if the rule fails the Job.
     pub(super) message: String,
 }
 
-/// The first rule of the failure policy that a pod falls under.
+/// Returns the first failure policy rule that the pod matches.
 pub(super) fn matched(job: &Value, pod: &Value) -> Option<Matched> {
     let rules = items(job, "/spec/podFailurePolicy/rules").iter().enumerate();
     rules.filter_map(|(index, rule)| matched_by(index, rule, pod)).next()
@@ -38,7 +38,7 @@ fn matched_by(index: usize, rule: &Value, pod: &Value) -> Option<Matched> {
     Some(Matched { action: action.to_owned(), message: format!("{why} matching {action} rule at index {index}") })
 }
 
-/// The first container that ended with such a code, and the code; 0 is no failure.
+/// Returns the first container whose non-zero exit code matches, and that code.
 fn exit<'a>(pod: &'a Value, wanted: &Value) -> Option<(&'a str, i64)> {
     let name = wanted.get("containerName").and_then(Value::as_str);
     let values = items(wanted, "/values");
@@ -51,14 +51,14 @@ fn exit<'a>(pod: &'a Value, wanted: &Value) -> Option<(&'a str, i64)> {
     all.filter(|(container, _)| name.is_none_or(|name| name == *container)).find(|(_, code)| *code != 0 && fits(*code))
 }
 
-/// The first condition that is as one of the patterns.
+/// Returns the type of the first pod condition that matches a pattern.
 fn condition<'a>(pod: &'a Value, patterns: &[Value]) -> Option<&'a str> {
     let alike = |one: &Value, other: &Value| ["/type", "/status"].iter().all(|at| text(one, at) == text(other, at));
     let found = items(pod, "/status/conditions").iter().find(|one| patterns.iter().any(|other| alike(one, other)))?;
     Some(text(found, "/type"))
 }
 
-/// Why the success policy is met, if it is.
+/// Returns the condition message if the success policy is met.
 pub(super) fn met(job: &Value, done: &Indexes, completions: i64) -> Option<String> {
     let rules = items(job, "/spec/successPolicy/rules").iter();
     let holds = |rule: &Value| {

@@ -1,4 +1,4 @@
-//! A Job and its pods, as one run sees them. Main type: [`Seen`].
+//! A Job and its pods, as observed by one run.
 
 use std::collections::BTreeSet;
 
@@ -20,29 +20,29 @@ use crate::{
     workload::{is_active, is_bound, is_terminating},
 };
 
-/// See the file's head.
+/// A Job, its pods and the counts derived from them.
 pub(super) struct Seen<'a> {
     pub(super) job: &'a Value,
-    /// Its pods; those of an Indexed Job by their indexes.
+    /// The Job's pods, sorted by index for an Indexed Job.
     pub(super) pods: Vec<&'a Object>,
     pub(super) active: Vec<&'a Object>,
     pub(super) now: Timestamp,
-    /// Completions wanted; `None` where one success of a queue of work is enough.
+    /// The required completions, or `None` for a work queue Job, where one success is enough.
     pub(super) completions: Option<i64>,
     pub(super) indexed: bool,
-    /// A pod is replaced once it has failed, and not already when it goes.
+    /// Whether a pod is replaced only once it has failed, rather than when it starts terminating.
     pub(super) only_failed: bool,
-    /// UIDs that the status holds and has not counted.
+    /// The UIDs that are recorded in the status but not yet counted.
     pub(super) noted: Noted<'a>,
-    /// Indexes that the stored status holds.
+    /// The completed indexes in the stored status.
     pub(super) stored: Indexes,
-    /// These and those of pods that succeeded since.
+    /// The stored indexes plus those of pods that have succeeded since.
     pub(super) done: Indexes,
-    /// Indexes that failed for good, where each fails by itself.
+    /// The permanently failed indexes, if `backoffLimitPerIndex` is set.
     pub(super) lost: Option<Indexes>,
-    /// Pods that succeeded, counted or not yet.
+    /// The number of succeeded pods, including uncounted ones.
     pub(super) succeeded: i64,
-    /// Pods that failed, counted or not yet.
+    /// The number of failed pods, including uncounted ones.
     pub(super) failed: i64,
 }
 
@@ -52,7 +52,7 @@ pub(super) struct Noted<'a> {
     pub(super) failed: BTreeSet<&'a str>,
 }
 
-/// The index of a pod.
+/// Returns a pod's completion index.
 pub(super) fn index_of(pod: &Value) -> Option<i64> {
     meta::annotation(pod, INDEX)?.parse().ok().filter(|index| *index >= 0)
 }
@@ -108,26 +108,26 @@ impl<'a> Seen<'a> {
         }
     }
 
-    /// Whether a pod is one of those wanted: of an Indexed Job, by its index.
+    /// Returns whether the pod's index is in range. Always true for a Job that is not Indexed.
     pub(super) fn has_place(&self, pod: &Value) -> bool {
         let below = |index| self.completions.is_none_or(|completions| index < completions);
         !self.indexed || index_of(pod).is_some_and(below)
     }
 
-    /// Whether a pod has failed, or counts so because it goes before it could succeed.
+    /// Returns whether the pod has failed, or counts as failed because it was deleted before it succeeded.
     pub(super) fn is_failed(&self, pod: &Value) -> bool {
         let phase = text(pod, "/status/phase");
-        // Without a node it will never fail by itself.
+        // An unbound pod never reaches the Failed phase by itself.
         let lost = !self.only_failed || !is_bound(pod);
         phase == "Failed" || (lost && meta::is_being_deleted(pod) && phase != "Succeeded")
     }
 
-    /// Whether its failure is one that the policy counts.
+    /// Returns whether the failure policy counts this pod's failure.
     pub(super) fn counts(&self, pod: &Value) -> bool {
         policy::matched(self.job, pod).is_none_or(|rule| rule.action != "Ignore")
     }
 
-    /// Whether its index has failed for good with it.
+    /// Returns whether this pod's failure permanently fails its index.
     fn loses(&self, pod: &Value) -> bool {
         let rule = policy::matched(self.job, pod);
         let at_once = rule.as_ref().is_some_and(|rule| rule.action == "FailIndex");
@@ -136,7 +136,7 @@ impl<'a> Seen<'a> {
         self.is_failed(pod) && (at_once || (counts && super::backoff::failures(pod).0 >= limit))
     }
 
-    /// Pods on their way out.
+    /// Returns the terminating pods.
     pub(super) fn terminating(&self) -> impl Iterator<Item = &'a Object> {
         self.pods.iter().copied().filter(|pod| is_terminating(pod))
     }

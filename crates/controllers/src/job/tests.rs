@@ -1,4 +1,4 @@
-//! Jobs in a small world: whole lives step by step, each step from what is stored alone, and single decisions.
+//! Job tests: whole lifecycles, where each step uses only stored state, and single decisions.
 
 use api::kinds::{
     job::{INDEX, INDEX_FAILURES},
@@ -8,18 +8,18 @@ use api::kinds::{
 use super::*;
 use crate::world::World;
 
-/// Steps after which a life that does not rest is a fault.
+/// The maximum number of steps for a Job to converge.
 const STEPS: usize = 40;
 
 fn key() -> Key {
     Key::new("n", "j")
 }
 
-/// A world with a Job of this spec, at a time.
+/// Returns a world with a Job that has `change` merged into its spec.
 fn world(change: &Value) -> World {
     let pods = json!({ "restartPolicy": "Never", "containers": [{ "name": "c", "image": "a:1" }] });
     let mut spec = json!({ "template": { "spec": pods } });
-    api::patch::merge(&mut spec, change.to_string().as_bytes()).expect("a sound change");
+    api::patch::merge(&mut spec, change.to_string().as_bytes()).expect("a valid patch");
     let mut world = World::default().at(1000);
     let mut job = json!({ "metadata": { "name": "j", "uid": "u-j" }, "spec": spec });
     meta::set_generation(&mut job, 1);
@@ -35,24 +35,24 @@ fn pods(world: &World) -> Vec<Object> {
     world.list(&POD, "n").collect()
 }
 
-/// Runs until nothing is wanted; what the API refuses of a status fails.
+/// Reconciles until nothing is left to do. Panics if a status write would fail validation.
 fn settle(world: &mut World) -> Vec<String> {
     let mut told = Vec::new();
     for _ in 0..STEPS {
         let before = job(world);
         let mut news = world.step(&CONTROLLER, &key());
         let mut errors = api::field::Errors::new();
-        (JOB.hooks.validate_part.expect("it has parts"))("status", &job(world), &before, &mut errors);
+        (JOB.hooks.validate_part.expect("Jobs have subresource validation"))("status", &job(world), &before, &mut errors);
         assert!(errors.is_empty(), "{errors}");
         if news.is_empty() {
             return told;
         }
         told.append(&mut news);
     }
-    panic!("it does not come to rest: {told:?}");
+    panic!("did not converge: {told:?}");
 }
 
-/// Pods that run end so, at this time.
+/// Moves the matching pending pods to `phase` at the given time.
 fn end(world: &mut World, phase: &str, only: impl Fn(&Value) -> bool, second: i64) {
     let at = Timestamp::from_second(second).expect("a time");
     for pod in pods(world).iter().filter(|pod| text(pod, "/status/phase") == "Pending" && only(pod)) {
@@ -71,7 +71,7 @@ fn conditions(world: &World) -> Vec<String> {
     items(&job(world), "/status/conditions").iter().map(tell).collect()
 }
 
-/// The numbers of the status: active, succeeded, failed.
+/// Returns the status counts: active, succeeded, failed.
 fn counts(world: &World) -> [i64; 3] {
     ["active", "succeeded", "failed"].map(|field| api::kinds::workload::count(&job(world), &format!("/status/{field}")))
 }
@@ -81,7 +81,7 @@ fn tracked(world: &World) -> usize {
 }
 
 #[test]
-fn a_job_runs_until_enough_have_succeeded() {
+fn runs_until_enough_completions() {
     let mut world = world(&json!({ "completions": 3, "parallelism": 2 }));
     settle(&mut world);
     assert_eq!((counts(&world), tracked(&world)), ([2, 0, 0], 2));
@@ -97,16 +97,16 @@ fn a_job_runs_until_enough_have_succeeded() {
     assert_eq!(job(&world)["status"]["uncountedTerminatedPods"], json!({}));
 }
 
-/// A pod's end is noted before the pod is let go, and counted after.
+/// A finished pod is recorded before its finalizer is removed, and counted afterwards.
 #[test]
-fn an_end_is_counted_once_whoever_stops_when() {
+fn counts_pod_once_across_leader_changes() {
     let mut world = world(&json!({ "completions": 2, "parallelism": 1 }));
     settle(&mut world);
     end(&mut world, "Succeeded", |_| true, 1001);
     let noted = |world: &World| items(&job(world), "/status/uncountedTerminatedPods/succeeded").len();
     let seen = |world: &World| (noted(world), tracked(world).min(1), counts(world)[1]);
     let mut order = vec![seen(&world)];
-    // Only actions of one kind at a time are carried out: the rest is lost with its leader.
+    // Apply only one kind of action per step, as if the leader crashed before the rest.
     for _ in 0..STEPS {
         let plan = world.plan(&CONTROLLER, &key());
         let keep = |action: &Action| !matches!(action, Action::Then(..));
@@ -119,7 +119,7 @@ fn an_end_is_counted_once_whoever_stops_when() {
 }
 
 #[test]
-fn failures_wait_twice_as_long_up_to_the_limit() {
+fn backoff_doubles_until_limit() {
     let mut world = world(&json!({ "backoffLimit": 2 }));
     settle(&mut world);
     for (failed, wait) in [(1, 10), (2, 20)] {
@@ -145,7 +145,7 @@ fn failures_wait_twice_as_long_up_to_the_limit() {
 }
 
 #[test]
-fn what_runs_when_a_job_fails_is_stopped_and_counts_as_failed() {
+fn failing_job_stops_and_counts_active_pods() {
     let mut world = world(&json!({ "parallelism": 2, "completions": 2, "activeDeadlineSeconds": 60 }));
     settle(&mut world);
     let plan = world.plan(&CONTROLLER, &key());
@@ -158,7 +158,7 @@ fn what_runs_when_a_job_fails_is_stopped_and_counts_as_failed() {
 }
 
 #[test]
-fn each_index_has_one_pod_that_knows_it() {
+fn indexed_job_has_one_pod_per_index() {
     let mut world = world(&json!({ "completionMode": "Indexed", "completions": 3, "parallelism": 3 }));
     settle(&mut world);
     let told = |pod: &Object| {
@@ -178,14 +178,14 @@ fn each_index_has_one_pod_that_knows_it() {
 }
 
 #[test]
-fn an_index_that_fails_alone_takes_its_failures_along() {
+fn tracks_failures_per_index() {
     let spec = json!({ "completionMode": "Indexed", "completions": 2, "parallelism": 2, "backoffLimitPerIndex": 1 });
     let mut world = world(&spec);
     settle(&mut world);
     let is_one = |pod: &Value| meta::annotation(pod, INDEX) == Some("1");
     end(&mut world, "Failed", is_one, 1000);
     settle(&mut world);
-    assert_eq!(tracked(&world), 2, "the failed one is kept until another has its number");
+    assert_eq!(tracked(&world), 2, "the failed pod is retained until its replacement has its failure count");
     assert_eq!(world.plan(&CONTROLLER, &key()).wake_at.map(|at| at.as_second()), Some(1010));
     world = world.at(1010);
     settle(&mut world);
@@ -200,7 +200,7 @@ fn an_index_that_fails_alone_takes_its_failures_along() {
 }
 
 #[test]
-fn a_success_policy_ends_a_job_early_and_the_rest_is_no_failure() {
+fn success_policy_completes_job_early() {
     let rules = json!({ "rules": [{ "succeededIndexes": "0,2", "succeededCount": 1 }] });
     let mut world =
         world(&json!({ "completionMode": "Indexed", "completions": 3, "parallelism": 3, "successPolicy": rules }));
@@ -212,7 +212,7 @@ fn a_success_policy_ends_a_job_early_and_the_rest_is_no_failure() {
 }
 
 #[test]
-fn rules_of_failure_ignore_fail_and_count() {
+fn applies_pod_failure_policy() {
     let check = |rule: Value, status: Value, limit: i64, failed: i64, expect: &[&str]| {
         let policy = json!({ "rules": [rule] });
         let mut world = world(&json!({ "podFailurePolicy": policy, "backoffLimit": limit }));
@@ -245,7 +245,7 @@ fn rules_of_failure_ignore_fail_and_count() {
 }
 
 #[test]
-fn a_job_rests_and_goes_on() {
+fn suspends_and_resumes() {
     let mut world = world(&json!({ "parallelism": 2, "completions": 2 }));
     settle(&mut world);
     world.change(&JOB, "n", "j", |job| job["spec"]["suspend"] = true.into());
@@ -262,7 +262,7 @@ fn a_job_rests_and_goes_on() {
 }
 
 #[test]
-fn fewer_at_once_are_taken_back_without_counting() {
+fn lower_parallelism_deletes_pods_uncounted() {
     let mut world = world(&json!({ "parallelism": 3, "completions": 9 }));
     settle(&mut world);
     world.change(&JOB, "n", "j", |job| job["spec"]["parallelism"] = 1.into());
@@ -271,7 +271,7 @@ fn fewer_at_once_are_taken_back_without_counting() {
 }
 
 #[test]
-fn a_pod_on_its_way_out_is_replaced_as_the_policy_says() {
+fn applies_pod_replacement_policy() {
     let check = |policy: &str, active: i64, failed: i64| {
         let mut world = world(&json!({ "podReplacementPolicy": policy }));
         settle(&mut world);
@@ -289,7 +289,7 @@ fn a_pod_on_its_way_out_is_replaced_as_the_policy_says() {
 }
 
 #[test]
-fn pods_without_their_job_are_let_go() {
+fn removes_finalizer_from_orphaned_pods() {
     let pod = |owner: &str, uid: &str| {
         let owner = json!([{ "kind": owner, "apiVersion": "batch/v1", "name": "j", "uid": uid, "controller": true }]);
         json!({ "metadata": { "finalizers": [TRACKING, "a.io/b"], "ownerReferences": owner } })
@@ -308,12 +308,12 @@ fn pods_without_their_job_are_let_go() {
     let old = pod("Job", "u-j");
     let keys =
         World::default().with(&POD, "n", "p", old.clone()).woken(&CONTROLLER, &JOB, "n", "j", Some(json!({})), None);
-    assert_eq!(keys, [key(), orphan_key("n", "p")], "a Job that is gone wakes its pods");
+    assert_eq!(keys, [key(), orphan_key("n", "p")], "a deleted Job enqueues its pods");
     assert_eq!(World::keys(&CONTROLLER, &POD, "n", "p", None, Some(old)), [key(), orphan_key("n", "p")]);
 }
 
 #[test]
-fn a_job_adopts_what_it_selects() {
+fn adopts_matching_pods() {
     let labels = json!({ "app": "x" });
     let spec = json!({ "manualSelector": true, "selector": { "matchLabels": labels }, "template": { "metadata": { "labels": labels } } });
     let mut world = world(&spec).with(
@@ -327,6 +327,6 @@ fn a_job_adopts_what_it_selects() {
 }
 
 #[test]
-fn others_jobs_are_left_alone() {
+fn ignores_externally_managed_jobs() {
     assert_eq!(world(&json!({ "managedBy": "a.io/b" })).told(&CONTROLLER, &key()), Vec::<String>::new());
 }

@@ -1,4 +1,4 @@
-//! Pods that have ended: noted in the status, let go, counted, in this order. Main functions: [`written`], [`released`].
+//! Counts finished pods in three steps: record the pod in the status, remove its finalizer, increment the counter.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/job/#job-tracking-with-finalizers>.
 
 use api::{
@@ -24,27 +24,26 @@ use crate::{
     workload::{News, is_active, ready_since, set_count, write_status},
 };
 
-/// UIDs that a status holds at most: they are some 20 KiB.
+/// The maximum number of uncounted UIDs in the status, about 20 KiB.
 const NOTED_MAX: usize = 500;
 
-/// What is to become of a pod.
+/// The next tracking step for a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
-    /// Nothing, now.
+    /// Nothing to do yet.
     Stays,
-    /// Its success is to be noted.
+    /// Record the pod as succeeded.
     Succeeded,
-    /// Its failure is.
+    /// Record the pod as failed.
     Failed,
-    /// It may go: what it brought is in the stored status.
+    /// Remove the finalizer, because the stored status already reflects the pod.
     Goes,
 }
 
-/// What becomes of a pod whose end waits to be counted. While a Job is only about to be told to end, what is not yet over
-/// stays.
+/// Returns the next step for a tracked pod. Unfinished pods are left alone until the Job's verdict is stored.
 fn fate(seen: &Seen<'_>, pod: &Object, ends: Option<&Verdict>, kept: bool) -> Fate {
     let ends = ends.filter(|verdict| verdict.stored);
-    // What is stopped since enough have succeeded is no failure.
+    // A pod that is stopped because the Job succeeded is not a failure.
     let stopped = ends.is_some_and(|verdict| !verdict.failed) && text(pod, "/status/phase") != "Failed";
     let (uid, succeeded, failed) = (meta::uid(pod), is_succeeded(pod), seen.is_failed(pod) && !stopped);
     let over = meta::is_being_deleted(seen.job) || ends.is_some() || succeeded || (failed && !kept);
@@ -63,7 +62,7 @@ fn fate(seen: &Seen<'_>, pod: &Object, ends: Option<&Verdict>, kept: bool) -> Fa
     if open && seen.counts(pod) { Fate::Failed } else { Fate::Goes }
 }
 
-/// The pods and their fates.
+/// Returns each pod with its next step.
 fn fates<'a>(seen: &Seen<'a>, ends: Option<&Verdict>) -> Vec<(&'a Object, Fate)> {
     let replaced = pods::replaced(seen);
     let kept = |pod: &Object| {
@@ -73,7 +72,7 @@ fn fates<'a>(seen: &Seen<'a>, ends: Option<&Verdict>) -> Vec<(&'a Object, Fate)>
     seen.pods.iter().map(|pod| (*pod, fate(seen, pod, ends, kept(pod)))).collect()
 }
 
-/// Lets go of pods whose end the stored status knows, with all that follows from it.
+/// Removes the finalizers of the pods whose result is fully reflected in the stored status.
 pub(super) fn released(seen: &Seen<'_>, ends: Option<&Verdict>) -> Vec<Action> {
     let stored = text(seen.job, "/status/failedIndexes");
     let settled = ends.is_none_or(|verdict| verdict.stored)
@@ -81,13 +80,13 @@ pub(super) fn released(seen: &Seen<'_>, ends: Option<&Verdict>) -> Vec<Action> {
     if !settled {
         return Vec::new();
     }
-    // What still runs is deleted first: both at once would be in each other's way.
+    // Active pods are deleted first, because a concurrent delete and patch would conflict.
     let at_rest = |pod: &Value| meta::is_being_deleted(seen.job) || !is_active(pod);
     let go = fates(seen, ends).into_iter().filter(|(pod, fate)| *fate == Fate::Goes && at_rest(pod));
     go.take(BURST).map(|(pod, _)| let_go(pod)).collect()
 }
 
-/// The status that follows, and news of what has changed in it.
+/// Returns the status write and the Events for what changed.
 pub(super) fn written(seen: &Seen<'_>, ends: Option<&Verdict>, suspended: bool) -> Vec<Action> {
     let mut status = seen.job.get("status").filter(|status| status.is_object()).cloned().unwrap_or_else(|| json!({}));
     let mut news = Vec::new();
@@ -125,7 +124,7 @@ fn start(seen: &Seen<'_>, status: &mut Value, suspended: bool) {
     }
 }
 
-/// UIDs of pods that were let go, or are gone, become numbers.
+/// Moves the UIDs of released or deleted pods into the counters.
 fn count_gone(seen: &Seen<'_>, status: &mut Value) {
     let waits = |uid: &Value| seen.pods.iter().any(|pod| is_tracked(pod) && uid == meta::uid(pod));
     let mut lists = json!({});
@@ -141,7 +140,7 @@ fn count_gone(seen: &Seen<'_>, status: &mut Value) {
     status["uncountedTerminatedPods"] = lists;
 }
 
-/// Notes pods that have ended: by index where they succeeded and have one, else by UID.
+/// Records finished pods: succeeded Indexed pods by index, all others by UID.
 fn note(seen: &Seen<'_>, status: &mut Value, ends: Option<&Verdict>) {
     let held = |status: &Value, list: &str| items(status, &format!("/uncountedTerminatedPods/{list}")).len();
     let room = NOTED_MAX.saturating_sub(held(status, "succeeded") + held(status, "failed"));
@@ -178,7 +177,7 @@ fn push(status: &mut Value, list: &str, pod: &Value) {
     }
 }
 
-/// Nothing runs, nothing is on its way out, nothing waits to be counted.
+/// Returns whether no pod is active, terminating or uncounted.
 fn is_over(seen: &Seen<'_>, status: &Value) -> bool {
     let held = ["succeeded", "failed"]
         .iter()
@@ -192,7 +191,7 @@ fn finish(seen: &Seen<'_>, status: &mut Value, verdict: &Verdict, news: &mut Vec
     set_condition(status, (condition, "True"), &verdict.reason, &verdict.message, seen.now);
     start(seen, status, false);
     if verdict.failed {
-        // Reasons are words of a few; events want them for as long as the program runs.
+        // Events need a `&'static str` reason, so look it up in the fixed set.
         const REASONS: &[&str] = &[
             "PodFailurePolicy",
             "BackoffLimitExceeded",
@@ -212,7 +211,7 @@ fn finish(seen: &Seen<'_>, status: &mut Value, verdict: &Verdict, news: &mut Vec
     news.push(News::normal("Completed", "Job completed".to_owned()));
 }
 
-/// A Job that rests has no start; its time begins anew when it goes on.
+/// Updates the Suspended condition. `startTime` is cleared on suspension and reset on resumption.
 fn suspend(seen: &Seen<'_>, status: &mut Value, suspended: bool, news: &mut Vec<News>) {
     if suspended {
         if set_condition(status, ("Suspended", "True"), "JobSuspended", "Job suspended", seen.now) {
@@ -225,7 +224,7 @@ fn suspend(seen: &Seen<'_>, status: &mut Value, suspended: bool, news: &mut Vec<
     }
 }
 
-/// Whether that is new. What was never so is not said to be so no longer.
+/// Sets a condition and returns whether it changed. Does not add a missing condition with status False.
 fn set_condition(status: &mut Value, is: (&str, &str), reason: &str, message: &str, now: Timestamp) -> bool {
     let (kind, holds) = is;
     let known = condition::find(items(status, "/conditions"), kind);

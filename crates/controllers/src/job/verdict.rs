@@ -1,5 +1,5 @@
-//! Whether a Job ends, and how. Main function: [`of`]. Spec:
-//! <https://kubernetes.io/docs/concepts/workloads/controllers/job/#job-termination-and-cleanup>.
+//! Decides whether a Job has succeeded or failed.
+//! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/job/#job-termination-and-cleanup>.
 
 use api::{
     condition,
@@ -15,13 +15,12 @@ use serde_json::Value;
 
 use super::{policy, seen::Seen};
 
-/// That a Job is about to end.
+/// The outcome of a Job that is finishing.
 pub(super) struct Verdict {
-    /// Whether it has failed.
     pub(super) failed: bool,
     pub(super) reason: String,
     pub(super) message: String,
-    /// Whether the stored status says so. What cannot be taken back is done only then.
+    /// Whether the stored status has the interim condition. Irreversible actions wait for it.
     pub(super) stored: bool,
 }
 
@@ -30,13 +29,13 @@ impl Verdict {
         Self { failed, reason: reason.to_owned(), message: message.into(), stored: false }
     }
 
-    /// The condition that says that the Job is about to end so.
+    /// Returns the type of the interim condition.
     pub(super) fn interim(&self) -> &'static str {
         if self.failed { "FailureTarget" } else { "SuccessCriteriaMet" }
     }
 }
 
-/// Once it was said that a Job ends, it does.
+/// Returns the Job's outcome, if any. A stored interim condition is final.
 pub(super) fn of(seen: &Seen<'_>) -> Option<Verdict> {
     let said = [("SuccessCriteriaMet", false), ("FailureTarget", true)];
     let said = said.into_iter().find(|(condition, _)| is(seen.job, condition));
@@ -61,7 +60,7 @@ fn by_failures(seen: &Seen<'_>) -> Option<Verdict> {
     late.then(|| Verdict::new(true, "DeadlineExceeded", "Job was active longer than specified deadline"))
 }
 
-/// Whether containers that start again in their pods have done so up to the limit.
+/// Returns whether container restarts have reached the backoff limit.
 fn restarts_too_often(seen: &Seen<'_>) -> bool {
     if text(seen.job, "/spec/template/spec/restartPolicy") != "OnFailure" {
         return false;
@@ -73,7 +72,7 @@ fn restarts_too_often(seen: &Seen<'_>) -> bool {
     restarts >= count(seen.job, "/spec/backoffLimit").max(1)
 }
 
-/// When a Job that runs has run for too long.
+/// Returns when a running Job exceeds `activeDeadlineSeconds`.
 pub(super) fn deadline(job: &Value) -> Option<Timestamp> {
     let seconds = job.pointer("/spec/activeDeadlineSeconds").and_then(Value::as_i64)?;
     let start = meta::parse_time(text(job, "/status/startTime")).filter(|_| !is_true(job, "/spec/suspend"))?;

@@ -1,7 +1,7 @@
-//! Who gets which addresses: all Services at once, so that no address is given twice. Main function: [`assign`].
+//! Assigns addresses to all Services in one pass, so that no address is assigned twice.
 //!
-//! Whoever has an address keeps it while it may; then the others choose, in the order of [`Wish::rank`]. The same state
-//! always gives the same answer, whoever asks.
+//! A Service keeps its address while that address is valid. The others then choose in the order of their rank. The
+//! result depends only on the cluster state.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -14,21 +14,21 @@ use super::{
 };
 use crate::View;
 
-/// What becomes of a Service.
+/// The result for one Service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// It has these addresses.
+    /// The Service gets these addresses.
     Given(Vec<IpAddr>),
-    /// It waits for something to change.
+    /// The Service stays pending.
     Waits(Refusal),
 }
 
-/// Why there is no address.
+/// Why a Service has no address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Refusal {
-    /// One word in camel case.
+    /// The condition's reason, in CamelCase.
     pub(super) reason: &'static str,
-    /// A sentence's worth.
+    /// The condition's message.
     pub(super) message: String,
 }
 
@@ -36,14 +36,14 @@ fn refuse<T>(reason: &'static str, message: String) -> Result<T, Refusal> {
     Err(Refusal { reason, message })
 }
 
-/// What has been given so far.
+/// The addresses assigned so far.
 struct Given<'w, 'a> {
     view: &'a dyn View,
     nodes: &'a Nodes,
     taken: BTreeMap<IpAddr, Vec<&'w Wish<'a>>>,
 }
 
-/// Decides about all wishes; `others` have addresses that somebody else gave them. The answers are in the order of the wishes.
+/// Returns one outcome per request, in order. `others` are Services whose addresses another load balancer assigned.
 pub(super) fn assign<'w, 'a>(
     view: &'a dyn View,
     settings: &Settings,
@@ -103,14 +103,14 @@ impl<'w, 'a> Given<'w, 'a> {
         let in_pool = |ip: &IpAddr| pool.iter().any(|range| range.contains(*ip));
         if !wish.asks.is_empty() {
             let Some(ip) = wish.asks.iter().find(|ip| is_of(ip, family)).copied() else {
-                return refuse("AddressNotAsked", format!("no {family} address is asked for"));
+                return refuse("AddressNotAsked", format!("the requested addresses include no {family} address"));
             };
             return match self.holder(wish, ip) {
                 _ if !in_pool(&ip) => {
                     let namespace = meta::namespace(wish.service);
                     refuse(
                         "NotInPool",
-                        format!("{ip} is in no pool that ConfigMap kube-system/{NAME} has for namespace {namespace}"),
+                        format!("{ip} is not in a pool for namespace {namespace} in ConfigMap kube-system/{NAME}"),
                     )
                 }
                 _ if self.nodes.all.contains(&ip) => refuse("NodeAddress", format!("{ip} is a node's own address")),
@@ -126,27 +126,29 @@ impl<'w, 'a> Given<'w, 'a> {
             || {
                 refuse(
                     "PoolExhausted",
-                    format!("no {family} address is free: add some to pools in ConfigMap kube-system/{NAME}"),
+                    format!("no {family} address is free: add addresses to a pool in ConfigMap kube-system/{NAME}"),
                 )
             },
             Ok,
         )
     }
 
-    /// Who keeps an address of a pool from a Service.
+    /// Returns the Service that prevents this one from using a pool address.
     fn holder(&self, wish: &Wish<'a>, ip: IpAddr) -> Option<&'w Wish<'a>> {
         let holders = self.taken.get(&ip).into_iter().flatten().copied();
         holders.into_iter().find(|holder| !wish.shares_with(holder) || wish.clash(holder).is_some())
     }
 
-    /// Every node's address, each port for one Service. Who has some keeps them although a new node's are taken; who has none
-    /// waits until all are free, so that clients find it wherever they ask.
+    /// Assigns the nodes' addresses, where each port can belong to one Service. A Service with addresses keeps them
+    /// even if the port is taken on a new node. A Service without any waits until the port is free on all nodes, so
+    /// that clients reach it on every node.
     fn lent(&self, wish: &Wish<'a>) -> Result<Vec<IpAddr>, Refusal> {
         if let Some((port, whose)) = wish.ports.iter().find_map(|port| Some((*port, self.nodes.reserved(*port)?))) {
             return refuse(
                 "NodePortReserved",
                 format!(
-                    "port {} of the nodes is for {whose}: choose another, or set pools in ConfigMap kube-system/{NAME}",
+                    "port {} on the nodes is reserved for {whose}: choose another port, or configure pools in \
+                     ConfigMap kube-system/{NAME}",
                     told(port)
                 ),
             );
@@ -170,14 +172,15 @@ impl<'w, 'a> Given<'w, 'a> {
             Some((port, holder)) if free.is_empty() || (wish.has.is_empty() && !wish.is_local) => refuse(
                 "NodePortInUse",
                 format!(
-                    "port {} of the nodes is in use by Service {}: choose another, or set pools in ConfigMap kube-system/{NAME}",
+                    "port {} on the nodes is in use by Service {}: choose another port, or configure pools in \
+                     ConfigMap kube-system/{NAME}",
                     told(port),
                     name(holder),
                 ),
             ),
             None if free.is_empty() => refuse(
                 "NoNode",
-                "no node can serve it: none has a fitting address, or none has a ready endpoint".to_owned(),
+                "no node can serve this Service: no node has a matching address, or no node has a ready endpoint".to_owned(),
             ),
             _ => Ok(free),
         }

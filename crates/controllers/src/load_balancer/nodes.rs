@@ -1,4 +1,4 @@
-//! The nodes' own addresses, which serve where no pool is set, and the ports of theirs that no Service may have. Main type: [`Nodes`].
+//! The node addresses that serve when no pool is configured, and the node ports that Services cannot use.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,32 +18,33 @@ use serde_json::Value;
 
 use crate::{Cluster, View};
 
-/// Keeps a node out of load balancers.
+/// The label that excludes a node from load balancers.
 pub const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
-/// Ports that nodes use whatever is set: who loses them loses the node. The API's and the kubelet's are asked for.
+/// Ports that nodes always need; a Service on one would cut the node off. The API and kubelet ports are looked up
+/// separately.
 const RESERVED: &[(&str, i64, &str)] = &[
     ("TCP", 22, "ssh"),
-    ("TCP", 7443, "the nodes among themselves"),
-    ("UDP", 7443, "the nodes among themselves"),
-    ("UDP", 7444, "the pods' network"),
-    ("TCP", 7445, "the addresses of Gateways"),
+    ("TCP", 7443, "node-to-node traffic"),
+    ("UDP", 7443, "node-to-node traffic"),
+    ("UDP", 7444, "the pod network"),
+    ("TCP", 7445, "Gateway addresses"),
 ];
 
-/// See the file's head.
+/// The nodes' addresses and reserved ports.
 #[derive(Debug, Default)]
 pub(super) struct Nodes {
-    /// Addresses of the nodes that may serve, by name.
+    /// The addresses of the eligible nodes, by node name.
     pub(super) serving: BTreeMap<String, Vec<IpAddr>>,
-    /// Those of all: no pool gives them away.
+    /// The addresses of all nodes. Pools never assign them.
     pub(super) all: BTreeSet<IpAddr>,
-    /// A cloud-controller-manager looks after one of them, and so after load balancers.
+    /// Whether a cloud-controller-manager manages any node, and therefore load balancers.
     pub(super) are_clouds: bool,
     reserved: BTreeMap<(String, i64), &'static str>,
 }
 
 impl Nodes {
-    /// Nodes that are away do not serve, unless all are: then it is not theirs that something is wrong.
+    /// Excludes nodes that are down, unless all are, in which case the fault probably lies elsewhere.
     pub(super) fn of(view: &dyn View) -> Self {
         let nodes: Vec<_> = view.list(&NODE, "").collect();
         let fit = |node: &&Value| !is_excluded(node) && !meta::is_being_deleted(node);
@@ -65,13 +66,13 @@ impl Nodes {
         }
     }
 
-    /// What a port of the nodes is used for, if they need it themselves.
+    /// Returns what a port is reserved for, if the nodes need it.
     pub(super) fn reserved(&self, (protocol, port): (&str, i64)) -> Option<&'static str> {
         self.reserved.get(&(protocol.to_owned(), port)).copied()
     }
 }
 
-/// What of a node matters here.
+/// Returns the node fields that affect assignment.
 pub(super) fn facts(node: &Value) -> (Vec<IpAddr>, [bool; 4]) {
     let states = [is_excluded(node), meta::is_being_deleted(node), condition::holds(node, "Ready"), is_clouds(node)];
     (addresses(node), states)
@@ -85,7 +86,7 @@ fn is_excluded(node: &Value) -> bool {
     meta::label(node, EXCLUDED).is_some()
 }
 
-/// While only its control process is away, a node serves on.
+/// A node keeps serving while only its control process is down.
 fn is_alive(node: &Value, cluster: &Cluster) -> bool {
     let silence = cluster.member(meta::name(node)).and_then(|member| member.silent);
     silence.map_or_else(|| condition::holds(node, "Ready"), |silence| silence.reachable)
@@ -94,17 +95,17 @@ fn is_alive(node: &Value, cluster: &Cluster) -> bool {
 fn addresses(node: &Value) -> Vec<IpAddr> {
     let internal = items(node, "/status/addresses").iter().filter(|one| text(one, "/type") == "InternalIP");
     let ips = internal.filter_map(|one| text(one, "/address").parse().ok());
-    // Nobody beside a node reaches its loopback addresses.
+    // Loopback addresses are not reachable from other hosts.
     ips.filter(|ip| address::special(*ip).is_none()).collect()
 }
 
-/// Nodes that have ready endpoints of a Service.
+/// Returns the nodes with ready endpoints of a Service.
 pub(super) fn with_endpoints(view: &dyn View, service: &Value) -> BTreeSet<String> {
     let slices = view.labelled(&ENDPOINT_SLICE, meta::namespace(service), &[(SERVICE_NAME, meta::name(service))]);
     slices.iter().flat_map(|slice| ready_nodes(slice)).map(str::to_owned).collect()
 }
 
-/// Nodes on which a slice has ready endpoints.
+/// Returns the nodes with ready endpoints in a slice.
 pub(super) fn ready_nodes(slice: &Value) -> BTreeSet<&str> {
     let ready = |one: &&Value| one.pointer("/conditions/ready") != Some(&Value::Bool(false));
     items(slice, "/endpoints").iter().filter(ready).map(|one| text(one, "/nodeName")).collect()

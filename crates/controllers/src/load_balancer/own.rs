@@ -1,5 +1,5 @@
-//! Which Services and which of their fields are this controller's. Other balancers may work in the same cluster: what they wrote
-//! is told by `managedFields`, and is left alone.
+//! Determines which Services and fields this controller owns. Other load balancers may run in the same cluster;
+//! `managedFields` identifies what they wrote, and that is left alone.
 
 use std::net::IpAddr;
 
@@ -12,40 +12,40 @@ use serde_json::Value;
 use super::wish::ingress;
 use crate::MANAGER;
 
-/// Value of `spec.loadBalancerClass` that names this controller; Services without a class are its own, too.
+/// This controller's `spec.loadBalancerClass`. It also handles Services without a class.
 pub const CLASS: &str = "mesh.dev/load-balancer";
 
-/// Keeps a Service until its balancer knows that it goes. Upstream's name for it, whatever the balancer.
+/// Upstream's finalizer, shared by all load balancers. It holds a Service until its load balancer has cleaned up.
 pub(super) const CLEANUP: &str = "service.kubernetes.io/load-balancer-cleanup";
 
-/// Whether it is of the type that has a load balancer.
+/// Returns whether the Service has type LoadBalancer.
 pub(super) fn is_balanced(service: &Value) -> bool {
     fields::service_type(service) == "LoadBalancer"
 }
 
-/// Whether its class leaves it to this controller.
+/// Returns whether the Service has this controller's class or none.
 pub(super) fn is_of_class(service: &Value) -> bool {
     ["", CLASS].contains(&text(service, "/spec/loadBalancerClass"))
 }
 
-/// Whether its class names this controller, and no other may take it.
+/// Returns whether the Service explicitly has this controller's class.
 pub(super) fn names_us(service: &Value) -> bool {
     text(service, "/spec/loadBalancerClass") == CLASS
 }
 
-/// Whether this controller may write its addresses: there are none, or it wrote them.
+/// Returns whether this controller may write the addresses: there are none, or it wrote them.
 pub(super) fn is_given_here(service: &Value) -> bool {
     ingress(service).is_empty() || wrote(service, &["f:status", "f:loadBalancer"], "f:ingress")
 }
 
-/// Whether it waits for this controller before it goes or changes its type.
+/// Returns whether this controller's finalizer must be removed after a deletion or type change.
 pub(super) fn waits_for_cleanup(service: &Value) -> bool {
     (meta::is_being_deleted(service) || !is_balanced(service))
         && meta::finalizers(service).any(|name| name == CLEANUP)
         && wrote(service, &["f:metadata", "f:finalizers"], &format!("v:\"{CLEANUP}\""))
 }
 
-/// Whether the controllers were the last to write a field. Where nobody is named, they were.
+/// Returns whether the controllers' field manager owns a field. True if there are no managed fields.
 fn wrote(service: &Value, path: &[&str], field: &str) -> bool {
     let Some(entries) = managed::decode(service).filter(|entries| !entries.is_empty()) else { return true };
     let has = |entry: &managed::Entry| {
@@ -54,7 +54,7 @@ fn wrote(service: &Value, path: &[&str], field: &str) -> bool {
     entries.iter().any(|entry| entry.manager == MANAGER && has(entry))
 }
 
-/// The addresses that its status has.
+/// Returns the addresses in the Service's status.
 pub(super) fn addresses(service: &Value) -> Vec<IpAddr> {
     ingress(service).iter().filter_map(|point| text(point, "/ip").parse().ok()).collect()
 }

@@ -1,8 +1,8 @@
-//! What an operator sets for load balancers: the ConfigMap [`NAME`] of `kube-system`. Main type: [`Settings`].
+//! Load balancer settings, read from the ConfigMap [`NAME`] in `kube-system`.
 //!
-//! `pools` has the addresses that Services may get, as ranges, CIDRs or single ones; `pools.<namespace>` those that are for one
-//! namespace only. `enabled: "false"` leaves Services to others (MetalLB, a cloud's controller). What cannot be read is told, and the
-//! rest counts.
+//! `pools` lists the assignable addresses as ranges, CIDRs or single addresses. `pools.<namespace>` lists addresses for
+//! one namespace only. `enabled: "false"` leaves Services to another controller, such as MetalLB or a cloud provider's.
+//! Invalid entries are reported and skipped.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -12,40 +12,40 @@ use api::{
 };
 use serde_json::Value;
 
-/// Name of the ConfigMap, in `kube-system`.
+/// The name of the ConfigMap in `kube-system`.
 pub const NAME: &str = "mesh-load-balancer";
 
-/// Its key that turns all of it off.
+/// The key that enables or disables the load balancer.
 const ENABLED: &str = "enabled";
 
-/// Its key with the pool of all namespaces; with a dot and a namespace after it, the pool of that one.
+/// The key of the shared pool, and the prefix of the `pools.<namespace>` keys.
 const POOLS: &str = "pools";
 
-/// Ranges that are read. Every address that is given away is looked for in them.
+/// The maximum number of ranges. Every assignment searches them.
 const RANGES_MAX: usize = 256;
 
-/// Addresses from the first to the last, both of one family.
+/// An inclusive range of addresses of one IP family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Range {
-    /// The first.
+    /// The first address.
     pub first: IpAddr,
-    /// The last.
+    /// The last address.
     pub last: IpAddr,
 }
 
-/// See the file's head.
+/// The parsed load balancer settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Whether Services are given addresses at all; `None`: unless a cloud's controller does it.
+    /// Whether addresses are assigned. `None` means yes, unless a cloud controller assigns them.
     pub enabled: Option<bool>,
-    /// Ranges by namespace, under the empty name those of all. Absent: the nodes' own addresses serve.
+    /// The ranges by namespace; the shared pool has the empty name. Without a pool, node addresses are used.
     pools: BTreeMap<String, Vec<Range>>,
-    /// What cannot be read, and why.
+    /// One message for each invalid entry.
     pub wrong: Vec<String>,
 }
 
 impl Settings {
-    /// Reads the ConfigMap, if there is one.
+    /// Parses the ConfigMap, if it exists.
     #[must_use]
     pub fn read(config: Option<&Value>) -> Self {
         let mut settings = Self { enabled: None, pools: BTreeMap::new(), wrong: Vec::new() };
@@ -65,7 +65,7 @@ impl Settings {
                 }
                 _ => settings
                     .wrong
-                    .push(format!("{key}: there is no such setting, only {ENABLED}, {POOLS} and {POOLS}.<namespace>")),
+                    .push(format!("{key}: there is no such setting; valid keys are {ENABLED}, {POOLS} and {POOLS}.<namespace>")),
             }
         }
         settings
@@ -73,11 +73,11 @@ impl Settings {
 
     fn ranges(&mut self, key: &str, pool: &str, left: &mut usize) -> Vec<Range> {
         let mut ranges = Vec::new();
-        // A list as YAML has them reads as well.
+        // Also accept a YAML list.
         let words = pool.split(|c: char| c == ',' || c.is_whitespace()).filter(|word| !word.is_empty() && *word != "-");
         for word in words {
             if *left == 0 {
-                self.wrong.push(format!("{key}: from {word} on nothing counts: {RANGES_MAX} ranges are the most"));
+                self.wrong.push(format!("{key}: ignoring {word} and all later entries: at most {RANGES_MAX} ranges are allowed"));
                 break;
             }
             *left -= 1;
@@ -89,7 +89,7 @@ impl Settings {
         ranges
     }
 
-    /// The ranges that Services of a namespace get addresses from, its own first; `None` where no pool is set.
+    /// Returns the ranges for a namespace, its own first, or `None` if no pool is configured.
     #[must_use]
     pub fn pool(&self, namespace: &str) -> Option<Vec<Range>> {
         let own = self.pools.get(namespace).filter(|_| !namespace.is_empty());
@@ -97,7 +97,7 @@ impl Settings {
         (own.is_some() || all.is_some()).then(|| [own, all].into_iter().flatten().flatten().copied().collect())
     }
 
-    /// All ranges.
+    /// Returns the ranges of all pools, or none if the load balancer is disabled.
     pub fn ranges_of_all(&self) -> impl Iterator<Item = Range> {
         self.pools.values().flatten().copied().filter(|_| self.enabled != Some(false))
     }
@@ -134,14 +134,15 @@ impl Range {
         }
     }
 
-    /// Whether an address is in it.
+    /// Returns whether the range contains the address.
     #[must_use]
     pub fn contains(&self, ip: IpAddr) -> bool {
-        // Both ends are of one family, and all of IPv4 comes before all of IPv6.
+        // Both bounds have the same family, and all IPv4 addresses sort before IPv6.
         self.first <= ip && ip <= self.last
     }
 
-    /// Its addresses that can be given to anybody. Those that end in 0 and 255 are mostly a network's own, and never work there.
+    /// Iterates over the assignable addresses. Skips IPv4 addresses ending in 0 or 255, which are usually network and
+    /// broadcast addresses.
     pub(super) fn addresses(self) -> impl Iterator<Item = IpAddr> {
         let after = move |ip: &IpAddr| next(*ip).filter(|ip| self.contains(*ip));
         let odd = |ip: &IpAddr| matches!(ip, IpAddr::V4(four) if [0, 255].contains(&four.octets()[3]));
@@ -156,18 +157,18 @@ fn next(ip: IpAddr) -> Option<IpAddr> {
     })
 }
 
-/// Whether an object of `kube-system` is the ConfigMap.
+/// Returns whether the namespace and name identify the settings ConfigMap.
 #[must_use]
 pub fn is_here(namespace: &str, name: &str) -> bool {
     (namespace, name) == (super::NAMESPACE, NAME)
 }
 
-/// The addresses that somebody asked for in a list.
+/// Parses a comma-separated list of addresses.
 pub(super) fn listed(texts: &str) -> impl Iterator<Item = IpAddr> {
     texts.split(',').filter_map(|text| address::ip(text.trim()).ok())
 }
 
-/// The one that a Service asks for by its own field.
+/// Returns the address in `spec.loadBalancerIP`.
 pub(super) fn asked(service: &Value) -> Option<IpAddr> {
     address::ip(text(service, "/spec/loadBalancerIP")).ok()
 }
@@ -178,7 +179,7 @@ mod tests {
 
     use super::*;
 
-    /// Reads data; tells the ranges of the namespace `a`, and the first words of what is wrong.
+    /// Parses `data`, then checks the ranges of namespace `a` and the start of each error.
     fn check(data: Value, ranges: Option<&[&str]>, wrong: &[&str]) {
         let settings = Settings::read(Some(&json!({ "data": data })));
         let told: Option<Vec<String>> =
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_of_both_families_are_read_in_every_usual_form() {
+    fn parses_all_range_forms() {
         check(json!({}), None, &[]);
         check(json!({ "pools": " \n" }), None, &[]);
         check(
@@ -218,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_named_and_the_rest_counts() {
+    fn reports_and_skips_invalid_entries() {
         check(
             json!({ "pools": "10.0.0.7-10.0.0.1 10.0.0.9 a/b 10.0.0.1-fd00::1 127.0.0.1" }),
             Some(&["10.0.0.9-10.0.0.9"]),
@@ -240,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_of_networks_are_nobodys() {
+    fn skips_network_and_broadcast_addresses() {
         let range = Range::read("10.0.0.253-10.0.1.2").expect("a range");
         let all: Vec<String> = range.addresses().map(|ip| ip.to_string()).collect();
         assert_eq!(all, ["10.0.0.253", "10.0.0.254", "10.0.1.1", "10.0.1.2"]);

@@ -1,4 +1,4 @@
-//! Small clusters whose Services get addresses, or reasons.
+//! Tests of address assignment on small clusters.
 
 use api::kinds::config_map::CONFIG_MAP;
 use jiff::Timestamp;
@@ -11,7 +11,7 @@ use crate::{
 
 const POOL: &str = "10.0.0.240-10.0.0.242 fd00::1-fd00::9";
 
-/// A Service of the namespace `n` with this spec besides the usual one, and annotations.
+/// Adds a Service in namespace `n`, with extra spec fields and annotations.
 fn with(world: World, name: &str, port: &str, spec: &Value, annotations: Value) -> World {
     let (number, protocol) = port.split_once('/').unwrap_or((port, "TCP"));
     let mut object = json!({
@@ -56,7 +56,7 @@ fn pool() -> World {
     pools(nodes(), json!({ "pools": POOL }))
 }
 
-/// Runs the controller until it has nothing more to do, and tells what each Service has: addresses, a reason, or nothing.
+/// Reconciles until idle, then returns each Service's addresses or its reason for having none.
 fn settle(world: &mut World) -> Vec<String> {
     for _ in 0..3 {
         if world.step(&CONTROLLER, &addresses()).is_empty() {
@@ -69,7 +69,7 @@ fn settle(world: &mut World) -> Vec<String> {
             return world.list(&SERVICE, "").map(tell).collect();
         }
     }
-    panic!("it never comes to rest")
+    panic!("the controller did not converge")
 }
 
 fn check(mut world: World, expect: &[&str]) {
@@ -77,20 +77,20 @@ fn check(mut world: World, expect: &[&str]) {
 }
 
 #[test]
-fn each_service_has_an_address_of_the_pool_and_the_last_waits() {
+fn assigns_from_pool_until_exhausted() {
     let mut world = ["a", "b", "c", "d"].into_iter().fold(pool(), |world, name| service(world, name, "80"));
     assert_eq!(settle(&mut world), ["a 10.0.0.240", "b 10.0.0.241", "c 10.0.0.242", "d PoolExhausted"]);
     let mut world = world.without(&SERVICE, "n", "b");
     assert_eq!(settle(&mut world), ["a 10.0.0.240", "c 10.0.0.242", "d 10.0.0.241"]);
     let mut world = pools(world, json!({ "pools": "10.0.0.242-10.0.0.250" }));
-    assert_eq!(settle(&mut world), ["a 10.0.0.243", "c 10.0.0.242", "d 10.0.0.244"], "they move with the pool");
+    assert_eq!(settle(&mut world), ["a 10.0.0.243", "c 10.0.0.242", "d 10.0.0.244"], "addresses follow the changed pool");
     let mut world = pools(world, json!({ "pools": POOL, "enabled": "false" }));
     assert_eq!(settle(&mut world), ["a ", "c ", "d "]);
     assert_eq!(meta::finalizers(&world.object(&SERVICE, "n", "a")).count(), 0);
 }
 
 #[test]
-fn a_clouds_controller_has_the_services_that_do_not_name_ours() {
+fn leaves_classless_services_to_cloud_controller() {
     let ours = json!({ "loadBalancerClass": CLASS });
     let clouds = |world: World| {
         let node = json!({ "metadata": { "annotations": { api::kinds::node::CLOUD_PROVIDER: "external" } } });
@@ -99,13 +99,13 @@ fn a_clouds_controller_has_the_services_that_do_not_name_ours() {
     let mut world = with(service(pool(), "a", "80"), "b", "80", &ours, json!({}));
     assert_eq!(settle(&mut world), ["a 10.0.0.240", "b 10.0.0.241"]);
     let mut world = clouds(world);
-    assert_eq!(settle(&mut world), ["a ", "b 10.0.0.241"], "what was given is taken back");
+    assert_eq!(settle(&mut world), ["a ", "b 10.0.0.241"], "the assigned address is withdrawn");
     let mut world = pools(world, json!({ "pools": POOL, "enabled": "true" }));
     assert_eq!(settle(&mut world), ["a 10.0.0.240", "b 10.0.0.241"]);
 }
 
 #[test]
-fn families_are_as_the_service_has_them() {
+fn follows_service_ip_families() {
     let both = |policy: &str| json!({ "ipFamilies": ["IPv6", "IPv4"], "ipFamilyPolicy": policy });
     check(with(pool(), "a", "80", &both("PreferDualStack"), json!({})), &["a fd00::1,10.0.0.240"]);
     let four = || pools(nodes(), json!({ "pools": "10.0.0.240" }));
@@ -114,7 +114,7 @@ fn families_are_as_the_service_has_them() {
 }
 
 #[test]
-fn an_address_that_is_asked_for_is_given_or_refused() {
+fn assigns_or_rejects_requested_address() {
     let asks = |ip: &str| json!({ "loadBalancerIP": ip });
     check(
         with(service(pool(), "a", "80"), "b", "80", &asks("10.0.0.240"), json!({})),
@@ -131,7 +131,7 @@ fn an_address_that_is_asked_for_is_given_or_refused() {
 }
 
 #[test]
-fn services_share_an_address_where_both_say_so_and_their_ports_differ() {
+fn shares_address_with_same_key_and_distinct_ports() {
     let share = |key: &str| json!({ "metallb.io/allow-shared-ip": key });
     let two = |port: &str, key: &str, spec: Value| {
         with(with(pool(), "a", "53", &spec, share("x")), "b", port, &spec, share(key))
@@ -146,7 +146,7 @@ fn services_share_an_address_where_both_say_so_and_their_ports_differ() {
 }
 
 #[test]
-fn without_a_pool_the_nodes_serve_each_port_once() {
+fn uses_node_addresses_without_pool() {
     let mut world = service(service(service(nodes(), "a", "80"), "b", "80"), "c", "443");
     assert_eq!(settle(&mut world), ["a 10.0.0.1,10.0.0.2", "b NodePortInUse", "c 10.0.0.1,10.0.0.2"]);
     let mut world = node(world, "c", "10.0.0.3", json!({}), true);
@@ -158,7 +158,7 @@ fn without_a_pool_the_nodes_serve_each_port_once() {
 }
 
 #[test]
-fn ports_that_a_node_needs_are_not_given_away() {
+fn rejects_reserved_node_ports() {
     for (port, expect) in [
         ("22", "NodePortReserved"),
         ("6443", "NodePortReserved"),
@@ -171,7 +171,7 @@ fn ports_that_a_node_needs_are_not_given_away() {
 }
 
 #[test]
-fn a_local_service_is_where_its_endpoints_are() {
+fn local_service_uses_nodes_with_endpoints() {
     let local = json!({ "externalTrafficPolicy": "Local" });
     let world = with(nodes(), "a", "80", &local, json!({}));
     let slice = |node: &str| {
@@ -188,7 +188,7 @@ fn a_local_service_is_where_its_endpoints_are() {
 }
 
 #[test]
-fn what_others_balance_is_left_alone_and_its_addresses_are_taken() {
+fn respects_other_load_balancers() {
     let class = |name: &str| json!({ "loadBalancerClass": name });
     let world = with(with(pool(), "a", "80", &class("x.io/y"), json!({})), "b", "80", &class(CLASS), json!({}));
     check(world, &["a ", "b 10.0.0.240"]);
@@ -203,7 +203,7 @@ fn what_others_balance_is_left_alone_and_its_addresses_are_taken() {
 }
 
 #[test]
-fn a_service_that_goes_or_changes_is_let_go() {
+fn removes_finalizer_on_deletion_or_type_change() {
     let key = Key::new("n", "a");
     let mut going = dying(&["x", own::CLEANUP]);
     going["spec"] = json!({ "type": "LoadBalancer" });
@@ -220,7 +220,7 @@ fn a_service_that_goes_or_changes_is_let_go() {
 }
 
 #[test]
-fn news_are_told_once() {
+fn records_events_once() {
     let mut world = service(service(pools(nodes(), json!({ "pools": "10.0.0.7 nonsense" })), "a", "80"), "b", "80");
     let told = world.step(&CONTROLLER, &addresses());
     let events: Vec<&str> = told.iter().filter_map(|line| line.strip_prefix("event ")?.split(':').next()).collect();
@@ -231,7 +231,7 @@ fn news_are_told_once() {
 }
 
 #[test]
-fn a_burst_is_written_in_parts() {
+fn writes_burst_in_batches() {
     let wide = pools(nodes(), json!({ "pools": "10.1.0.0/16" }));
     let names: Vec<String> = (0..PER_RUN + 9).map(|number| format!("s{number}")).collect();
     let mut world = names.iter().fold(wide, |world, name| service(world, name, "80"));
@@ -239,5 +239,5 @@ fn a_burst_is_written_in_parts() {
     assert_eq!((plan.actions.len(), plan.wake_at), (2 * PER_RUN, Some(Timestamp::UNIX_EPOCH)));
     let told = settle(&mut world);
     let given: std::collections::BTreeSet<&str> = told.iter().filter_map(|line| line.split(' ').nth(1)).collect();
-    assert_eq!(given.len(), PER_RUN + 9, "each has its own");
+    assert_eq!(given.len(), PER_RUN + 9, "each Service has a unique address");
 }

@@ -1,6 +1,7 @@
-//! What a Service wants of a load balancer, and what it says of sharing an address. Main type: [`Wish`].
+//! A Service's load balancer request: addresses, ports and address sharing.
 //!
-//! Upstream's own field for an address is deprecated, and MetalLB's annotations say more: both count, since manifests have them.
+//! Both the deprecated `spec.loadBalancerIP` and MetalLB's more expressive annotations are supported, because existing
+//! manifests use them.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -15,26 +16,26 @@ use serde_json::Value;
 
 use super::{own, settings};
 
-/// Names a group of Services that may have one address, each with other ports.
+/// The annotations that name a group of Services that may share an address on different ports.
 const SHARING: &[&str] = &["metallb.io/allow-shared-ip", "metallb.universe.tf/allow-shared-ip"];
 
-/// Asks for addresses, one a family.
+/// The annotations that request addresses, one per IP family.
 const ASKED: &[&str] = &["metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs"];
 
-/// Protocol and number of a port.
+/// A port's protocol and number.
 pub(super) type Port<'a> = (&'a str, i64);
 
-/// See the file's head.
+/// What one Service requires from the load balancer.
 pub(super) struct Wish<'a> {
     pub(super) service: &'a Value,
-    /// Addresses that it has.
+    /// The currently assigned addresses.
     pub(super) has: Vec<IpAddr>,
-    /// The only addresses that it takes; none where any will do.
+    /// The requested addresses. Empty if any address is acceptable.
     pub(super) asks: Vec<IpAddr>,
     pub(super) ports: BTreeSet<Port<'a>>,
-    /// Which addresses it may share; empty for none.
+    /// The sharing key. Empty if the Service does not share.
     sharing: &'a str,
-    /// Only nodes with endpoints serve it.
+    /// Whether `externalTrafficPolicy` is `Local`.
     pub(super) is_local: bool,
 }
 
@@ -53,28 +54,29 @@ impl<'a> Wish<'a> {
         }
     }
 
-    /// Its families, the first being the primary one.
+    /// Returns the IP families, primary first.
     pub(super) fn families(&self) -> Vec<&'a str> {
         fields::families(self.service)
     }
 
-    /// Whether it takes an address of each of its families or none at all.
+    /// Returns whether the Service needs an address in every family.
     pub(super) fn needs_both(&self) -> bool {
         text(self.service, "/spec/ipFamilyPolicy") == "RequireDualStack"
     }
 
-    /// Who chooses first: whoever wants certain addresses, then the older.
+    /// Returns the assignment order: Services that request specific addresses first, then older ones.
     pub(super) fn rank(&self) -> impl Ord + use<'a> {
         let age = (meta::creation_timestamp(self.service), meta::namespace(self.service), meta::name(self.service));
         (self.asks.is_empty(), age)
     }
 
-    /// The first port that both have.
+    /// Returns the first port that both Services use.
     pub(super) fn clash(&self, other: &Self) -> Option<Port<'a>> {
         self.ports.iter().find(|port| other.ports.contains(port)).copied()
     }
 
-    /// Whether both agree to share an address. Where a node without endpoints drops packets, they must have the same endpoints.
+    /// Returns whether both Services agree to share an address. With a `Local` policy they need the same selector,
+    /// because nodes without endpoints drop packets.
     pub(super) fn shares_with(&self, other: &Self) -> bool {
         let selector = |wish: &Self| wish.service.pointer("/spec/selector").cloned();
         let alike = !(self.is_local || other.is_local) || selector(self) == selector(other);
@@ -82,12 +84,12 @@ impl<'a> Wish<'a> {
     }
 }
 
-/// Whether an address is of this family.
+/// Returns whether the address belongs to the IP family.
 pub(super) fn is_of(ip: &IpAddr, family: &str) -> bool {
     ip.is_ipv6() == (family == "IPv6")
 }
 
-/// Its addresses as a load balancer gave them.
+/// Returns the Service's `status.loadBalancer.ingress`.
 pub(super) fn ingress(service: &Value) -> &[Value] {
     items(service, "/status/loadBalancer/ingress")
 }

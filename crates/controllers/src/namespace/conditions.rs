@@ -1,4 +1,4 @@
-//! What stands in the way of a namespace's end, as conditions of its status. Main type: [`Left`].
+//! The status conditions that report what blocks a namespace's deletion.
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/namespace-v1/#NamespaceStatus>.
 
 use std::collections::BTreeMap;
@@ -7,14 +7,14 @@ use api::{condition, kinds::Kind, meta};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-/// Content that will not go at once.
+/// Counts of the objects and finalizers that remain in a namespace.
 #[derive(Debug, Default)]
 pub(super) struct Left {
     objects: BTreeMap<String, usize>,
     finalizers: BTreeMap<String, usize>,
 }
 
-/// Type, status (`true` says that something is in the way), reason and message.
+/// A condition's type, status (`true` if deletion is blocked), reason and message.
 type Condition = (&'static str, bool, &'static str, String);
 
 impl Left {
@@ -29,8 +29,8 @@ impl Left {
         self.objects.is_empty()
     }
 
-    /// All five, in the order in which clients know them. The first three cannot fail here: kinds are compiled in,
-    /// and a delete that fails is tried again.
+    /// Returns all five conditions in upstream's order. The first three never fail here, because kinds are compiled in
+    /// and failed deletions are retried.
     pub(super) fn conditions(&self) -> [Condition; 5] {
         let deleted = "All content successfully deleted, may be waiting on finalization";
         [
@@ -72,7 +72,7 @@ fn fine(r#type: &'static str, reason: &'static str, message: &str) -> Condition 
     (r#type, false, reason, message.to_owned())
 }
 
-/// Says them in a status.
+/// Sets the conditions in a status.
 pub(super) fn tell(status: &mut Value, ours: &[Condition], now: Timestamp) {
     for (name, bad, reason, message) in ours {
         let word = if *bad { "True" } else { "False" };

@@ -1,4 +1,4 @@
-//! What is written into conditions on behalf of a kubelet that does not speak.
+//! The conditions that are written on behalf of an unresponsive kubelet.
 
 use api::{
     kinds::read::{items, text},
@@ -7,10 +7,10 @@ use api::{
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-/// Conditions that a kubelet keeps.
+/// The node conditions that the kubelet maintains.
 const KEPT: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
 
-/// The node's conditions where all that its kubelet keeps are unknown; `None` where they say so already.
+/// Returns the node's conditions with the kubelet's set to Unknown, or `None` if they already are.
 pub(super) fn unknown(node: &Value, now: Timestamp) -> Option<Vec<Value>> {
     let mut conditions = items(node, "/status/conditions").to_vec();
     let mut changed = false;
@@ -34,7 +34,7 @@ pub(super) fn unknown(node: &Value, now: Timestamp) -> Option<Vec<Value>> {
     changed.then_some(conditions)
 }
 
-/// A pod's conditions where it is not ready; `None` where they do not say that it is.
+/// Returns the pod's conditions with Ready set to False, or `None` if it is not ready.
 pub(super) fn not_ready(pod: &Value, now: Timestamp) -> Option<Vec<Value>> {
     let mut conditions = items(pod, "/status/conditions").to_vec();
     let ready = |condition: &&mut Value| text(condition, "/type") == "Ready" && text(condition, "/status") == "True";

@@ -1,4 +1,4 @@
-//! Taints that follow from a node's conditions.
+//! Derives a node's taints from its conditions.
 //! Spec: <https://kubernetes.io/docs/reference/labels-annotations-taints/#node-kubernetes-io-not-ready>.
 
 use api::{
@@ -13,7 +13,7 @@ const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 
-/// Condition, its status, and the taint that keeps new pods away then.
+/// Each condition type and status, with its NoSchedule taint.
 const BY_CONDITION: &[(&str, &str, &str)] = &[
     ("Ready", "False", NOT_READY),
     ("Ready", "Unknown", UNREACHABLE),
@@ -23,15 +23,16 @@ const BY_CONDITION: &[(&str, &str, &str)] = &[
     ("NetworkUnavailable", "True", "node.kubernetes.io/network-unavailable"),
 ];
 
-/// Taints that also drive pods away.
+/// The taints that also get the NoExecute effect.
 const EVICTING: [&str; 2] = [NOT_READY, UNREACHABLE];
 
-/// The node's taints as they should be; `None` where they are so. Those of others stay as they are. A node that says nothing
-/// while its data plane is reachable is not ready rather than unreachable. New taints are dated `since`: of a silent node that
-/// is when it fell silent, so that what pods tolerate is counted from there and not from when it was written down.
+/// Returns the desired taints, or `None` if nothing changes. Other taints are preserved.
+///
+/// An unresponsive node with a reachable data plane is tainted not-ready rather than unreachable. New taints are dated
+/// `since`, so that tolerations count from the start of the outage and not from the write.
 pub(super) fn wanted(node: &Value, reachable: bool, since: Timestamp) -> Option<Vec<Value>> {
     let present = items(node, "/spec/taints");
-    // One that has not said yet whether it is ready keeps the taint that it was made with.
+    // A node that has not reported readiness yet keeps its initial taint.
     let is_new = condition::of(node, "Ready").is_none();
     let stays = |taint: &&Value| !is_ours(taint) || is_new && text(taint, "/key") == NOT_READY;
     let mut wanted: Vec<Value> = present.iter().filter(stays).cloned().collect();
@@ -44,7 +45,7 @@ pub(super) fn wanted(node: &Value, reachable: bool, since: Timestamp) -> Option<
     (missing(&wanted, present) || missing(present, &wanted)).then_some(wanted)
 }
 
-/// Keys and effects that the node's state asks for.
+/// Returns the taint keys and effects that the node's state requires.
 fn due(node: &Value, reachable: bool) -> Vec<(&'static str, &'static str)> {
     let says = |name: &str, status: &str| condition::of(node, name).is_some_and(|one| text(one, "/status") == status);
     let milder = |key| if reachable && key == UNREACHABLE { NOT_READY } else { key };
@@ -54,7 +55,7 @@ fn due(node: &Value, reachable: bool) -> Vec<(&'static str, &'static str)> {
     keys.iter().map(|key| (*key, "NoSchedule")).chain(evicting).collect()
 }
 
-/// Whether this controller gives and takes the taint.
+/// Returns whether this controller manages the taint.
 fn is_ours(taint: &Value) -> bool {
     let (key, effect) = (text(taint, "/key"), text(taint, "/effect"));
     let known = BY_CONDITION.iter().any(|(_, _, ours)| *ours == key) || key == UNSCHEDULABLE;

@@ -1,4 +1,4 @@
-//! Tables of the node lifecycle: who is silent, which taints, whose Node goes.
+//! Table-driven tests of node conditions, taints and Node deletion.
 
 use super::*;
 use crate::{view::Member, world::World};
@@ -19,7 +19,7 @@ fn pod() -> Value {
     json!({ "spec": { "nodeName": "a" }, "status": { "conditions": [{ "type": "Ready", "status": "True" }] } })
 }
 
-/// What is done, one word each: the kind and part patched, or the action's first words.
+/// Checks the start of each planned action and returns the wake-up time.
 fn check(world: &World, expect: &[&str]) -> Option<Timestamp> {
     let told = world.told(&CONTROLLER, &Key::new("", "a"));
     let starts = told.len() == expect.len() && told.iter().zip(expect).all(|(one, start)| one.starts_with(start));
@@ -28,7 +28,7 @@ fn check(world: &World, expect: &[&str]) -> Option<Timestamp> {
 }
 
 #[test]
-fn a_silent_member_is_unknown_and_its_pods_are_not_ready() {
+fn unreachable_member_becomes_unknown_with_unready_pods() {
     let world =
         |silent| World::default().member(member(silent)).with(&NODE, "", "a", node("True")).with(&POD, "n", "p", pod());
     assert_eq!(check(&world(None), &[]), None);
@@ -37,7 +37,7 @@ fn a_silent_member_is_unknown_and_its_pods_are_not_ready() {
 }
 
 #[test]
-fn taints_follow_conditions_and_those_of_others_stay() {
+fn taints_follow_conditions_and_preserve_others() {
     let tainted = |ready: &str, taints: Value| {
         let mut node = node(ready);
         node["spec"] = json!({ "taints": taints });
@@ -63,7 +63,7 @@ fn taints_follow_conditions_and_those_of_others_stay() {
 }
 
 #[test]
-fn a_silent_node_is_tainted_as_of_when_it_fell_silent() {
+fn backdates_taint_to_start_of_outage() {
     let unknown = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
     let conditions = unknown.map(|name| json!({ "type": name, "status": "Unknown" }));
     let node = json!({ "status": { "conditions": conditions } });
@@ -73,12 +73,12 @@ fn a_silent_node_is_tainted_as_of_when_it_fell_silent() {
         assert!(told.len() == 1 && told[0].contains(&format!("\"timeAdded\":\"1969-12-31T{expect}Z\"")), "{told:?}");
     };
     check(3, "23:59:57");
-    // Reachable until now: nothing of its silence is counted but what it takes to notice.
+    // The node was reachable until now, so only the detection time is counted.
     check(60, "23:59:55");
 }
 
 #[test]
-fn the_node_of_a_former_member_goes_and_a_foreign_one_stays() {
+fn deletes_only_nodes_of_former_members() {
     let node = |id: &str| json!({ "metadata": { "annotations": { MEMBER_ID: id } } });
     let world = |object| World::default().member(member(None)).with(&NODE, "", "a", object);
     check(&world(node("2")), &["delete nodes a"]);
@@ -88,7 +88,7 @@ fn the_node_of_a_former_member_goes_and_a_foreign_one_stays() {
 }
 
 #[test]
-fn a_node_that_is_no_member_lives_by_its_lease() {
+fn non_member_node_uses_lease() {
     let lease =
         |at: i64| json!({ "spec": { "renewTime": meta::micro_time(after(NOW, SignedDuration::from_secs(at))) } });
     let world = |at| World::default().with(&NODE, "", "a", node("True")).with(&LEASE, LEASES, "a", lease(at));
@@ -98,7 +98,7 @@ fn a_node_that_is_no_member_lives_by_its_lease() {
 }
 
 #[test]
-fn pods_of_a_node_whose_control_process_alone_is_silent_serve_on() {
+fn pods_keep_serving_when_only_control_process_is_down() {
     let mut reachable = member(Some(60));
     reachable.silent = reachable.silent.map(|silence| Silence { reachable: true, ..silence });
     let world =

@@ -1,4 +1,4 @@
-//! What a binding is made of: writes on a volume and a claim, and their phases. Main function: [`bind`].
+//! The writes that bind a volume to a claim and update their phases.
 //! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#binding>.
 
 use api::{
@@ -13,11 +13,11 @@ use serde_json::{Value, json};
 
 use crate::{Action, workload::write_status};
 
-/// Value of annotations that say no more than that they are there.
+/// The value of marker annotations.
 const YES: &str = "yes";
 
-/// The next writes that bring a claim and a volume together: first the volume says so, then the claim, then the claim's
-/// status. Each causes the run that decides on the next.
+/// Returns the next binding writes: first the volume, then the claim, then the claim's status. Each write triggers the
+/// run for the next.
 pub(super) fn bind(claim: &Value, volume: &Value) -> Vec<Action> {
     if let Some(update) = claimed(volume, claim) {
         return vec![update];
@@ -26,7 +26,7 @@ pub(super) fn bind(claim: &Value, volume: &Value) -> Vec<Action> {
     volume_phase(volume, "Bound", "").into_iter().chain(own).collect()
 }
 
-/// A volume that says whose it is.
+/// Sets the volume's `claimRef`.
 fn claimed(volume: &Value, claim: &Value) -> Option<Action> {
     let mut new = volume.clone();
     if !fit::is_for(volume, claim) {
@@ -38,7 +38,7 @@ fn claimed(volume: &Value, claim: &Value) -> Option<Action> {
     changed(&PERSISTENT_VOLUME, volume, new)
 }
 
-/// A claim as a volume names it.
+/// Returns a `claimRef` for the claim.
 pub(super) fn reference(claim: &Value) -> Value {
     json!({
         "apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": meta::namespace(claim),
@@ -46,7 +46,7 @@ pub(super) fn reference(claim: &Value) -> Value {
     })
 }
 
-/// A claim that says what it has.
+/// Sets the claim's `volumeName` and binding annotations.
 fn filled(claim: &Value, volume: &Value) -> Option<Action> {
     let mut new = claim.clone();
     if text(claim, "/spec/volumeName") != meta::name(volume) {
@@ -59,7 +59,7 @@ fn filled(claim: &Value, volume: &Value) -> Option<Action> {
     changed(&PERSISTENT_VOLUME_CLAIM, claim, new)
 }
 
-/// A volume that is for this claim no longer. One that a person meant for it stays meant for it.
+/// Unbinds a volume. A volume that a user pre-bound stays reserved for the claim's name.
 pub(super) fn freed(volume: &Value) -> Option<Action> {
     let mut new = volume.clone();
     if meta::annotation(volume, persistent_volume::BOUND_BY_CONTROLLER).is_some() {
@@ -71,12 +71,12 @@ pub(super) fn freed(volume: &Value) -> Option<Action> {
     changed(&PERSISTENT_VOLUME, volume, new)
 }
 
-/// Writes what differs.
+/// Returns an update if the object changed.
 pub(super) fn changed(kind: &'static api::kinds::Kind, old: &Value, new: Value) -> Option<Action> {
     (*old != new).then_some(Action::Update { kind, part: "", object: new })
 }
 
-/// Sets or takes off an annotation.
+/// Sets or removes an annotation.
 pub(super) fn annotate(object: &mut Value, key: &str, value: Option<&str>) {
     let known = meta::get(object).and_then(|metadata| metadata.get("annotations")).and_then(Value::as_object);
     let mut all = known.cloned().unwrap_or_default();
@@ -87,7 +87,7 @@ pub(super) fn annotate(object: &mut Value, key: &str, value: Option<&str>) {
     meta::set(object, "annotations", (!all.is_empty()).then(|| all.into()));
 }
 
-/// A volume in this phase, and why.
+/// Sets a volume's phase and message.
 pub(super) fn volume_phase(volume: &Value, phase: &str, message: &str) -> Option<Action> {
     if text(volume, "/status/phase") == phase {
         return None;
@@ -99,7 +99,8 @@ pub(super) fn volume_phase(volume: &Value, phase: &str, message: &str) -> Option
     write_status(&PERSISTENT_VOLUME, volume, status)
 }
 
-/// A claim in this phase, with what its volume offers. How large it is follows only as it is bound: a volume may grow first.
+/// Sets a claim's phase and copies the volume's properties. Capacity is copied only on binding, because a volume can be
+/// expanded before its claim.
 pub(super) fn claim_phase(claim: &Value, phase: &str, volume: Option<&Value>) -> Option<Action> {
     let mut status = claim.get("status").cloned().unwrap_or_else(|| json!({}));
     let is_new = text(claim, "/status/phase") != phase;

@@ -1,4 +1,4 @@
-//! What becomes of a claim: it gets a volume, waits for one, or has lost it.
+//! Reconciles PersistentVolumeClaims: Pending, Bound or Lost.
 //! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#binding>.
 
 use api::{
@@ -19,7 +19,7 @@ use super::{Run, bind, normal, pending, plan, provision, warning};
 use crate::{Action, Plan, view::Object};
 
 impl Run<'_> {
-    /// What becomes of a claim and of the volumes that are for it. Those of one that is gone are released.
+    /// Reconciles a claim and the volumes that refer to it. The volumes of a deleted claim are released.
     pub(super) fn claim(&mut self, namespace: &str, name: &str) -> Plan {
         let claim = self.view.get(&PERSISTENT_VOLUME_CLAIM, namespace, name);
         let mut all = claim.as_ref().map(|claim| self.attend(claim)).unwrap_or_default();
@@ -32,7 +32,7 @@ impl Run<'_> {
         all
     }
 
-    /// What becomes of a claim.
+    /// Reconciles one claim.
     pub(super) fn attend(&mut self, claim: &Object) -> Plan {
         match (meta::annotation(claim, BIND_COMPLETED), text(claim, "/spec/volumeName")) {
             (Some(_), name) => plan(self.bound(claim, name)),
@@ -41,7 +41,7 @@ impl Run<'_> {
         }
     }
 
-    /// A claim that takes any volume that will do.
+    /// Handles an unbound claim that does not name a volume.
     fn any(&mut self, claim: &Object) -> Plan {
         let name = fit::class(claim).unwrap_or_default();
         let class = self.view.get(&STORAGE_CLASS, "", name);
@@ -60,7 +60,8 @@ impl Run<'_> {
         }
     }
 
-    /// A volume that is for the claim, else a free one of its class, unless the scheduler chooses that.
+    /// Returns a volume pre-bound to the claim, or else a free one of its class. With delayed binding, the scheduler
+    /// chooses free volumes instead.
     fn choose(&self, claim: &Value, class: &str, delays: bool) -> Option<Object> {
         let key = format!("{}/{}", meta::namespace(claim), meta::name(claim));
         let mut volumes: Vec<Object> = self.view.by_index(&PERSISTENT_VOLUME, index::CLAIM, &key).collect();
@@ -68,11 +69,11 @@ impl Run<'_> {
             let free = self.view.by_index(&PERSISTENT_VOLUME, index::FREE, class);
             volumes.extend(free.filter(|volume| !self.taken.contains(meta::name(volume))));
         }
-        // A selector that cannot be read matches nothing: the API lets none pass.
+        // An invalid selector matches nothing. API validation rejects those anyway.
         fit::best(claim, &volumes).ok().flatten().cloned()
     }
 
-    /// The default class, for a claim that came before it and does not say that it wants none.
+    /// Assigns the default StorageClass retroactively to a claim that does not set a class.
     fn with_default_class(&self, claim: &Value) -> Option<Action> {
         if fit::class(claim).is_some() {
             return None;
@@ -82,7 +83,7 @@ impl Run<'_> {
         bind::changed(&PERSISTENT_VOLUME_CLAIM, claim, new)
     }
 
-    /// News of a claim whose first pod decides where its volume is.
+    /// Returns the Event for a claim that waits for its first consumer.
     fn unused(&self, claim: &Value) -> Action {
         let key = format!("{}/{}", meta::namespace(claim), meta::name(claim));
         let pods = self.view.by_index(&POD, pod::CLAIM_INDEX, &key);
@@ -95,7 +96,7 @@ impl Run<'_> {
         }
     }
 
-    /// A claim whose author chose its volume.
+    /// Handles an unbound claim that names its volume.
     fn named(&mut self, claim: &Value, name: &str) -> Vec<Action> {
         let Some(volume) = self.view.get(&PERSISTENT_VOLUME, "", name) else {
             return bind::claim_phase(claim, "Pending", None).into_iter().collect();
@@ -116,7 +117,7 @@ impl Run<'_> {
         }
     }
 
-    /// A claim that was bound before.
+    /// Handles a claim that has been bound.
     fn bound(&self, claim: &Value, name: &str) -> Vec<Action> {
         if name.is_empty() {
             return lost(
@@ -141,7 +142,7 @@ impl Run<'_> {
     }
 }
 
-/// Whether a claim wants more than it has, and its driver has not begun with that.
+/// Returns whether the claim requests more than its capacity and the driver has not started resizing.
 fn is_to_grow(claim: &Value, volume: &Value) -> bool {
     let size = |at: &str| claim.pointer(at).and_then(|size| Quantity::from_json(size).ok());
     let Some(has) =
@@ -155,7 +156,7 @@ fn is_to_grow(claim: &Value, volume: &Value) -> bool {
 
 const UNAVAILABLE: &str = "no persistent volumes available for this claim and no storage class is set";
 
-/// A claim that will never have its volume again.
+/// Marks a claim as Lost.
 fn lost(claim: &Value, reason: &'static str, message: &str) -> Vec<Action> {
     if text(claim, "/status/phase") == "Lost" {
         return Vec::new();
@@ -164,7 +165,7 @@ fn lost(claim: &Value, reason: &'static str, message: &str) -> Vec<Action> {
     update.map(|update| update.then(warning(claim, reason, message))).into_iter().collect()
 }
 
-/// Why a free volume will not do for a claim that names it.
+/// Returns why a free volume does not satisfy the claim that names it.
 fn mismatch(volume: &Value, claim: &Value) -> Option<String> {
     let size = |object: &Value, at: &str| object.pointer(at).and_then(|size| Quantity::from_json(size).ok());
     let class = |object| fit::class(object).unwrap_or_default().to_owned();

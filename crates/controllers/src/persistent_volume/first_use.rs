@@ -1,7 +1,7 @@
-//! Records on a local volume that a pod has used it. Main function: [`record`].
+//! Marks a local volume as initialized once a pod has used it.
 //!
-//! A node creates a volume's directory only until then. The record is in the cluster's state, because anything on the node could
-//! be lost together with the directory.
+//! A node creates the volume's directory only before that. The mark is stored in the cluster, because anything on the
+//! node could be lost together with the directory.
 
 use api::{
     kinds::{
@@ -19,7 +19,7 @@ use serde_json::Value;
 use super::{bind, local, reclaim};
 use crate::{Action, Change, Key, View};
 
-/// The claims of a pod whose containers have started.
+/// Enqueues a pod's claims when one of its containers starts.
 pub(super) fn of_pod(change: &dyn Change, keys: &mut Vec<Key>) {
     if !change.may_have("claimName") && !change.may_have("volumeClaimTemplate") {
         return;
@@ -56,7 +56,7 @@ fn has_mounted(pod: &Value, volume: &Value) -> bool {
         && (!has_finished || Some(started) >= meta::parse_time(meta::creation_timestamp(volume)))
 }
 
-/// When a container of the pod last started. All volumes are mounted before the first one does.
+/// Returns the latest start time of the pod's containers. All volumes are mounted before the first container starts.
 fn last_start(pod: &Value) -> Option<Timestamp> {
     let statuses = items(pod, "/status/initContainerStatuses").iter().chain(items(pod, "/status/containerStatuses"));
     let starts = statuses.flat_map(|status| {

@@ -1,7 +1,7 @@
-//! The provisioner of Mesh: volumes that are folders of one node. Main function: [`provision`].
+//! The built-in provisioner, whose volumes are directories on one node.
 //!
-//! The folder itself is made by the node when a pod first uses it. Which node that is says the scheduler, as it chooses for
-//! the first pod; for a class that does not wait it is any that is ready. What a volume may hold is not enforced.
+//! The node creates the directory when a pod first uses it. The scheduler selects the node for the first pod; with
+//! immediate binding, any ready node is used. Capacity is not enforced.
 
 use api::{
     condition,
@@ -20,10 +20,10 @@ use serde_json::{Value, json};
 use super::{PAUSE, bind, normal, pending, plan, warning};
 use crate::{Action, Plan, View, view::Object, workload::Hash};
 
-/// Label by which a volume names its node.
+/// The label that a volume's node affinity matches.
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
-/// Makes the volume of a claim.
+/// Provisions a volume for the claim.
 pub(super) fn provision(view: &dyn View, claim: &Value, class: &Value, now: Timestamp) -> Plan {
     if let Some(why) = unfit(claim) {
         return plan(pending(claim, failed(claim, class, why)));
@@ -33,7 +33,7 @@ pub(super) fn provision(view: &dyn View, claim: &Value, class: &Value, now: Time
         "" => match any_node(view, claim, class) {
             Some(node) => plan(vec![create(claim, class, &node)]),
             None => {
-                let actions = pending(claim, failed(claim, class, "no node is ready for it"));
+                let actions = pending(claim, failed(claim, class, "no eligible node is ready"));
                 Plan { actions, wake_at: now.checked_add(PAUSE).ok() }
             }
         },
@@ -44,25 +44,25 @@ pub(super) fn provision(view: &dyn View, claim: &Value, class: &Value, now: Time
     }
 }
 
-/// The node that has a volume's data.
+/// Returns the node that holds a volume's data.
 pub(super) fn node_of(volume: &Value) -> Option<&str> {
     let terms = items(volume, "/spec/nodeAffinity/required/nodeSelectorTerms").iter();
     let mut names = terms.flat_map(|term| items(term, "/matchExpressions")).filter(|one| text(one, "/key") == HOSTNAME);
     names.next()?.pointer("/values/0")?.as_str()
 }
 
-/// What no folder can be.
+/// Returns why a directory cannot satisfy the claim, if it cannot.
 fn unfit(claim: &Value) -> Option<&'static str> {
     let given = |field: &str| claim.pointer(field).is_some_and(Value::is_object);
     let rows = [
-        (text(claim, "/spec/volumeMode") == "Block", "a folder is no block device: volumeMode has to be Filesystem"),
+        (text(claim, "/spec/volumeMode") == "Block", "block volumes are not supported: volumeMode must be Filesystem"),
         (given("/spec/selector"), "claim Selector is not supported"),
-        (given("/spec/dataSource") || given("/spec/dataSourceRef"), "volumes begin empty: dataSource is not supported"),
+        (given("/spec/dataSource") || given("/spec/dataSourceRef"), "dataSource is not supported: local volumes start empty"),
     ];
     rows.into_iter().find(|(is_so, _)| *is_so).map(|(_, why)| why)
 }
 
-/// A ready node, the same each time for a claim while the nodes are the same.
+/// Selects a ready node. The choice is stable for a claim while the set of nodes is unchanged.
 fn any_node(view: &dyn View, claim: &Value, class: &Value) -> Option<Object> {
     let mut nodes: Vec<Object> = view.list(&NODE, "").filter(|node| is_open(node) && allows(class, node)).collect();
     let at = Hash::new().add(meta::uid(claim)).below(nodes.len())?;
@@ -76,7 +76,7 @@ fn is_open(node: &Value) -> bool {
         && !items(node, "/spec/taints").iter().any(|one| keeps_off(&one))
 }
 
-/// Whether a class lets its volumes be on a node: one of its topologies has all of the node's labels that it names.
+/// Returns whether the node matches one of the class's `allowedTopologies`.
 fn allows(class: &Value, node: &Value) -> bool {
     let topologies = items(class, "/allowedTopologies");
     let has = |wish: &Value| {
@@ -87,11 +87,11 @@ fn allows(class: &Value, node: &Value) -> bool {
     !meta::is_being_deleted(node) && (topologies.is_empty() || topologies.iter().any(all))
 }
 
-/// Gives the choice of a node back to the scheduler.
+/// Clears the selected node, so that the scheduler chooses again.
 fn elsewhere(claim: &Value, class: &Value, node: &str) -> Vec<Action> {
     let mut new = claim.clone();
     bind::annotate(&mut new, SELECTED_NODE, None);
-    let why = format!("node \"{node}\" is gone or not of the class's topologies");
+    let why = format!("node \"{node}\" does not exist or does not match the class's allowedTopologies");
     let update = bind::changed(&PERSISTENT_VOLUME_CLAIM, claim, new);
     update.map(|update| update.then(failed(claim, class, &why))).into_iter().collect()
 }
@@ -108,7 +108,7 @@ fn create(claim: &Value, class: &Value, node: &Value) -> Action {
     made.then(normal(claim, "ProvisioningSucceeded", news))
 }
 
-/// The volume of a claim on a node. Its name is the claim's alone, so that it is never made twice.
+/// Builds the volume for a claim on a node. Its name is derived from the claim's UID, so it is never created twice.
 fn volume(claim: &Value, class: &Value, node: &Value) -> Value {
     let name = format!("pvc-{}", meta::uid(claim));
     let host = meta::label(node, HOSTNAME).unwrap_or_else(|| meta::name(node));

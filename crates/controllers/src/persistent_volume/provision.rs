@@ -1,4 +1,4 @@
-//! Who makes the volume of a claim for which there is none, and the classes that tell.
+//! Dynamic provisioning: hands a claim to the provisioner of its StorageClass.
 //! Spec: <https://kubernetes.io/docs/concepts/storage/dynamic-provisioning/>.
 
 use api::{
@@ -14,16 +14,16 @@ use serde_json::Value;
 use super::{Run, bind, local, normal, pending, plan, warning};
 use crate::Plan;
 
-/// Start of the names of provisioners that were part of Kubernetes: none is here.
+/// The name prefix of in-tree provisioners, none of which are supported.
 const BUILT_IN: &str = "kubernetes.io/";
 
-/// Whether a class's volumes are chosen or made only once a pod needs them.
+/// Returns whether the class delays binding until a pod uses the claim.
 pub(super) fn delays(class: &Value) -> bool {
     text(class, "/volumeBindingMode") == "WaitForFirstConsumer"
 }
 
 impl Run<'_> {
-    /// Has a claim's volume made by the provisioner of its class, here or elsewhere.
+    /// Requests a volume from the class's provisioner, built-in or external.
     pub(super) fn provision(&self, claim: &Value, class: Option<&Value>, name: &str) -> Plan {
         let failed = |why: String| plan(pending(claim, warning(claim, "ProvisioningFailed", why)));
         let Some(class) = class else { return failed(format!("storageclass.storage.k8s.io \"{name}\" not found")) };

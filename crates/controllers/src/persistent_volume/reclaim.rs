@@ -1,8 +1,8 @@
-//! What becomes of a volume that is released. Main function: [`reclaim`].
+//! Applies the reclaim policy of released volumes.
 //! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#reclaiming>.
 //!
-//! Ours with policy Delete begin to be deleted, which their finalizer outlasts until the node that has the data has removed
-//! it. A node that is no member any more took the data with it.
+//! A local volume with the Delete policy is deleted, and its finalizer holds it until its node has removed the data. If
+//! the node is no longer a member, the data counts as removed.
 
 use api::{
     kinds::{
@@ -17,12 +17,12 @@ use serde_json::Value;
 use super::{bind, local, warning};
 use crate::{Action, Preconditions, Target, View};
 
-/// Whether it is one of ours.
+/// Returns whether the volume uses the built-in local driver.
 pub(super) fn is_ours(volume: &Value) -> bool {
     text(volume, "/spec/csi/driver") == LOCAL
 }
 
-/// What becomes of a released volume.
+/// Applies a released volume's reclaim policy.
 pub(super) fn reclaim(view: &dyn View, volume: &Value) -> Vec<Action> {
     if is_ours(volume) && meta::is_being_deleted(volume) {
         return forget(view, volume);
@@ -38,7 +38,7 @@ pub(super) fn reclaim(view: &dyn View, volume: &Value) -> Vec<Action> {
 
 const FAILED: &str = "VolumeFailedDelete";
 
-/// Why nobody can delete a volume that is not ours; `None` where its provisioner does.
+/// Returns why a non-local volume cannot be deleted, or `None` if its provisioner deletes it.
 fn undeletable(volume: &Value) -> Option<String> {
     let by = meta::annotation(volume, PROVISIONED_BY).unwrap_or_default();
     if volume.pointer("/spec/csi").is_some() || !by.is_empty() && !by.starts_with("kubernetes.io/") {
@@ -52,7 +52,7 @@ fn undeletable(volume: &Value) -> Option<String> {
     Some(format!("error getting deleter volume plugin for volume \"{name}\": no deletable volume plugin matched"))
 }
 
-/// The way of one of ours: its deletion begins, its data goes where it is to, its finalizer is taken off.
+/// Deletes a local volume in steps: delete the object, remove the data if the policy requires it, remove the finalizer.
 pub(super) fn forget(view: &dyn View, volume: &Value) -> Vec<Action> {
     let is_held = meta::finalizers(volume).any(|one| one == REMOVE_DATA);
     let is_kept = text(volume, "/spec/persistentVolumeReclaimPolicy") != "Delete";
@@ -65,14 +65,14 @@ pub(super) fn forget(view: &dyn View, volume: &Value) -> Vec<Action> {
     }
 }
 
-/// The data's removal and what comes after it. That it failed before is told first.
+/// Removes the data, then runs `then`. An earlier failure is reported first.
 fn removed(view: &dyn View, volume: &Value, then: Action) -> Vec<Action> {
     let told = view.failure().map(|why| failed(volume, FAILED, why)).filter(|told| !told.is_empty());
     if let Some(told) = told {
         return told;
     }
     let Some(node) = local::node_of(volume) else {
-        return failed(volume, FAILED, "nodeAffinity does not name a node by kubernetes.io/hostname");
+        return failed(volume, FAILED, "nodeAffinity does not select a node by kubernetes.io/hostname");
     };
     let handle = text(volume, "/spec/csi/volumeHandle").to_owned();
     vec![Action::RemoveData { node: node.to_owned(), handle }.then(then)]
@@ -83,7 +83,6 @@ fn delete(volume: &Value) -> Action {
     Action::Delete { target, only, propagation: None }
 }
 
-/// Takes the finalizer off.
 fn let_go(volume: &Value) -> Option<Action> {
     let mut new = volume.clone();
     let others = items(volume, "/metadata/finalizers").iter().filter(|one| **one != REMOVE_DATA);
@@ -92,7 +91,7 @@ fn let_go(volume: &Value) -> Option<Action> {
     bind::changed(&PERSISTENT_VOLUME, volume, new)
 }
 
-/// A volume that is in nobody's hands, and why; told once.
+/// Sets the volume to Failed and records one Event.
 fn failed(volume: &Value, reason: &'static str, why: &str) -> Vec<Action> {
     let update = bind::volume_phase(volume, "Failed", why);
     update.map(|update| update.then(warning(volume, reason, why))).into_iter().collect()

@@ -1,4 +1,4 @@
-//! Claims and volumes of a simulated cluster, and decisions as tables.
+//! Test helpers and binding tests for the PersistentVolume controller.
 
 use api::kinds::{
     node::NODE,
@@ -16,7 +16,7 @@ mod claims;
 mod folders;
 mod volumes;
 
-/// A value with this change, of RFC 7396.
+/// Applies a JSON merge patch (RFC 7396).
 fn with(mut object: Value, change: Value) -> Value {
     api::patch::merge(&mut object, change.to_string().as_bytes()).unwrap();
     object
@@ -41,7 +41,7 @@ fn reference(name: &str, uid: &str) -> Value {
     if uid.is_empty() { with(claim, json!({ "uid": null })) } else { claim }
 }
 
-/// Bound to a claim `c`, as far as the volume says.
+/// Returns a volume whose `claimRef` names claim `c`.
 fn taken(uid: &str, change: Value) -> Value {
     with(volume("1Gi", json!({ "spec": { "claimRef": reference("c", uid) }, "status": { "phase": "Bound" } })), change)
 }
@@ -85,7 +85,7 @@ impl World {
         self.with(&NODE, "", name, json!({ "metadata": { "labels": labels }, "status": { "conditions": ready } }))
     }
 
-    /// Runs over these keys until nothing is left to do but to tell news; what was done.
+    /// Reconciles the keys until only Events remain, and returns the other actions.
     fn settle(&mut self, keys: &[Key]) -> Vec<String> {
         let mut all: Vec<String> = Vec::new();
         loop {
@@ -95,7 +95,7 @@ impl World {
                 return all;
             }
             all.extend(done);
-            assert!(all.len() < 50, "it never ends: {all:?}");
+            assert!(all.len() < 50, "did not converge: {all:?}");
         }
     }
 }
@@ -109,7 +109,7 @@ fn check_claim(world: &World, expect: &[&str]) {
 }
 
 #[test]
-fn a_free_volume_and_a_claim_come_together() {
+fn binds_free_volume_to_claim() {
     let mut world = World::default().claimed(claim("".into(), json!({}))).volume(volume("2Gi", json!({})));
     let done = world.settle(&[of_claim(), Key::new("", "v")]);
     assert_eq!(done, [UPDATE_VOLUME, VOLUME_STATUS, UPDATE_CLAIM, CLAIM_STATUS]);
@@ -126,7 +126,7 @@ fn a_free_volume_and_a_claim_come_together() {
 }
 
 #[test]
-fn a_volume_that_comes_later_is_shared_out() {
+fn binds_new_volumes_to_oldest_claims() {
     let claim = |at: &str| claim("".into(), json!({ "metadata": { "creationTimestamp": at } }));
     let claims = ["2026-01-02T00:00:00Z", "2026-01-01T00:00:00Z", "2026-01-03T00:00:00Z"];
     let mut world = World::default();
@@ -139,11 +139,11 @@ fn a_volume_that_comes_later_is_shared_out() {
     check(&world, &Key::new("", "class/"), &[UPDATE_VOLUME, "update persistentvolumes w"]);
     world.step(&CONTROLLER, &Key::new("", "class/"));
     let of = |name: &str| text(&world.object(&PERSISTENT_VOLUME, "", name), "/spec/claimRef/name").to_owned();
-    assert_eq!((of("v"), of("w")), ("b".into(), "a".into()), "those first that wait for longest");
+    assert_eq!((of("v"), of("w")), ("b".into(), "a".into()), "the oldest claim is bound first");
 }
 
 #[test]
-fn changes_wake_what_they_concern() {
+fn changes_enqueue_affected_keys() {
     let check = |kind: &'static api::kinds::Kind,
                  name: &str,
                  old: Option<Value>,

@@ -1,5 +1,5 @@
-//! What becomes of a volume: it is free, bound, or released. Spec:
-//! <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#phase>.
+//! Reconciles PersistentVolumes: Available, Bound or Released.
+//! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#phase>.
 
 use api::{
     kinds::{
@@ -15,7 +15,7 @@ use super::{Run, bind, reclaim, warning};
 use crate::Action;
 
 impl Run<'_> {
-    /// What becomes of a volume, with its claim as it is.
+    /// Reconciles a volume against the current state of its claim.
     pub(super) fn volume(&self, volume: &Value) -> Vec<Action> {
         let uid = text(volume, "/spec/claimRef/uid");
         let Some((namespace, name)) = index::claim(volume).filter(|_| !uid.is_empty()) else {
@@ -32,7 +32,7 @@ impl Run<'_> {
         }
     }
 
-    /// A volume that no claim has, though it may be meant for one.
+    /// Handles an unbound volume, which may be reserved for a claim.
     fn free(&self, volume: &Value) -> Vec<Action> {
         if meta::is_being_deleted(volume) && reclaim::is_ours(volume) {
             return reclaim::forget(self.view, volume);
@@ -40,7 +40,7 @@ impl Run<'_> {
         bind::volume_phase(volume, "Available", "").into_iter().collect()
     }
 
-    /// A volume whose claim is gone: first everybody can see so, then it goes as it is to.
+    /// Handles a volume whose claim is deleted: sets it to Released first, then reclaims it.
     fn released(&self, volume: &Value) -> Vec<Action> {
         match text(volume, "/status/phase") {
             "Released" | "Failed" => reclaim::reclaim(self.view, volume),
@@ -49,13 +49,13 @@ impl Run<'_> {
     }
 }
 
-/// Whether a volume was made for its claim and goes with it.
+/// Returns whether the volume was provisioned for its claim and is deleted with it.
 fn is_for_one_claim(volume: &Value) -> bool {
     meta::annotation(volume, PROVISIONED_BY).is_some()
         && text(volume, "/spec/persistentVolumeReclaimPolicy") == "Delete"
 }
 
-/// News of a volume and a claim that are for each other and cannot be.
+/// Returns Events if a pre-bound volume and claim have different volume modes.
 fn differs(volume: &Value, claim: &Value) -> Vec<Action> {
     let is_block = |object: &Value| text(object, "/spec/volumeMode") == "Block";
     if is_block(volume) == is_block(claim) {

@@ -1,4 +1,4 @@
-//! Which pods of a ReplicaSet go first when there are too many. Main function: [`ranked`].
+//! The order in which excess pods are deleted.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/replicaset/#scaling-a-replicaset>.
 
 use std::cmp::Reverse;
@@ -16,29 +16,29 @@ use crate::{
     workload::{is_bound, ready_since},
 };
 
-/// Annotation by which a pod says how much its loss would cost.
+/// The annotation that holds a pod's deletion cost.
 const COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
-/// What is compared, in this order; smaller goes first.
+/// A pod's sort key. Fields are compared in order, and smaller ranks are deleted first.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank<'a> {
     bound: bool,
     phase: u8,
     ready: bool,
     cost: i32,
-    /// Pods of the same kind on its node.
+    /// The number of related pods on the same node.
     crowd: Reverse<usize>,
     ready_for: Magnitude,
     restarts: Reverse<i64>,
     age: Magnitude,
-    /// Among like ones chance decides.
+    /// An effectively random tie-breaker.
     uid: &'a str,
 }
 
-/// How long something has been so, in powers of two of seconds: a short time goes first, and like ones count as equal.
+/// A duration in seconds on a log2 scale. Shorter ones are deleted first, and similar ones compare equal.
 type Magnitude = Option<u32>;
 
-/// The pods, those that go first at the start. `related` are all pods that share nodes with them.
+/// Sorts pods in deletion order. `related` is used to count the pods per node.
 pub(crate) fn ranked<'a>(pods: &[&'a Object], related: &[Object], now: Timestamp) -> Vec<&'a Object> {
     let mut crowds: BTreeMap<&str, usize> = BTreeMap::new();
     for pod in related {

@@ -1,4 +1,4 @@
-//! The status of a ReplicaSet. Main type: [`Seen`].
+//! Computes a ReplicaSet's status.
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/replica-set-v1/#ReplicaSetStatus>.
 
 use api::{
@@ -16,16 +16,16 @@ use crate::{
     workload::{available_at, labels, ready_since, set_count},
 };
 
-/// The condition that says that pods could not be made or deleted.
+/// The condition for pods that could not be created or deleted.
 const FAILURE: &str = "ReplicaFailure";
 
-/// What is seen of a set.
+/// The observed state of a ReplicaSet.
 pub(super) struct Seen<'a> {
     pub(super) set: &'a Value,
     pub(super) active: &'a [&'a Object],
-    /// Pods on their way out, where they are counted.
+    /// The number of terminating pods, if the kind reports it.
     pub(super) terminating: Option<usize>,
-    /// Why its pods are not as many as they should be: reason and message.
+    /// The reason and message of a failed creation or deletion.
     pub(super) failure: Option<(&'static str, &'a str)>,
     pub(super) now: Timestamp,
 }
@@ -36,7 +36,7 @@ impl Seen<'_> {
         self.active.iter().filter_map(move |pod| available_at(pod, least))
     }
 
-    /// When the next pod has been ready for long enough.
+    /// Returns when the next pod becomes available.
     pub(super) fn available_later(&self) -> Option<Timestamp> {
         self.available().filter(|at| *at > self.now).min()
     }

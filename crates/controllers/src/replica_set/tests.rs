@@ -1,4 +1,4 @@
-//! What a ReplicaSet wants done, as tables.
+//! Table-driven tests of the ReplicaSet controller.
 
 use serde_json::{Value, json};
 
@@ -17,7 +17,7 @@ fn owner() -> Value {
     json!([{ "kind": "ReplicaSet", "apiVersion": "apps/v1", "name": "web", "uid": "u-web", "controller": true }])
 }
 
-/// A pod of the set with a change of its status.
+/// Returns a pod of the set with this status.
 fn pod(status: Value) -> Value {
     json!({ "metadata": { "labels": { "app": "x" }, "ownerReferences": owner() }, "status": status })
 }
@@ -31,7 +31,7 @@ fn key() -> Key {
     Key::new("n", "web")
 }
 
-/// The first words of what is wanted, names of made pods left out.
+/// Checks the planned actions, ignoring generated pod names and status writes.
 fn check(world: &World, expect: &[&str]) {
     let told = world.told(&CONTROLLER, &key());
     let short = |text: &String| match text.split(' ').collect::<Vec<_>>().as_slice() {
@@ -46,7 +46,7 @@ fn check(world: &World, expect: &[&str]) {
 }
 
 #[test]
-fn batches_double_and_a_failure_makes_them_small() {
+fn slow_start_doubles_and_resets_on_failure() {
     let world = |there: usize| {
         let all = World::default().with(&REPLICA_SET, "n", "web", set(9));
         (0..there).fold(all, |all, at| all.with(&POD, "n", &format!("p{at}"), pod(json!({}))))
@@ -68,7 +68,7 @@ fn batches_double_and_a_failure_makes_them_small() {
 }
 
 #[test]
-fn pods_that_cost_least_go_first() {
+fn deletes_cheapest_pods_first() {
     let bound = |mut pod: Value, node: &str| {
         pod["spec"]["nodeName"] = node.into();
         pod
@@ -102,13 +102,13 @@ fn pods_that_cost_least_go_first() {
 }
 
 #[test]
-fn orphans_are_adopted_and_strangers_let_go() {
+fn adopts_orphans_and_releases_mismatches() {
     let orphan = || json!({ "metadata": { "labels": { "app": "x" } } });
     let adopted = r#"patch pods n/p {"metadata":{"ownerReferences":[{"apiVersion":"apps/v1","blockOwnerDeletion":true,"controller":true,"kind":"ReplicaSet","name":"web","uid":"u-web"}]}}"#;
     let mut new = set(1);
     new["status"] = json!({ "replicas": 0 });
     check(&World::default().with(&REPLICA_SET, "n", "web", new.clone()).with(&POD, "n", "p", orphan()), &[adopted]);
-    // Nothing else happens with it: a status would say that orphans were looked for, also where this one was not taken.
+    // Adoption is the only action. A status write would mark the orphan scan as done, even if the adoption failed.
     let mut more = set(2);
     more["status"] = json!({});
     check(&World::default().with(&REPLICA_SET, "n", "web", more).with(&POD, "n", "p", orphan()), &[adopted]);
@@ -124,7 +124,7 @@ fn orphans_are_adopted_and_strangers_let_go() {
 }
 
 #[test]
-fn the_status_counts() {
+fn status_counts_replicas() {
     let mut owner = set(4);
     owner["spec"]["minReadySeconds"] = 10.into();
     let dying = {
@@ -151,7 +151,7 @@ fn the_status_counts() {
 }
 
 #[test]
-fn pods_wake_their_set() {
+fn pod_changes_enqueue_owner() {
     let check = |old: Option<Value>, new: Option<Value>, expect: &[&str]| {
         let keys = World::keys(&CONTROLLER, &POD, "n", "p", old, new);
         assert_eq!(keys, expect.iter().map(|name| Key::new("n", *name)).collect::<Vec<_>>());
@@ -165,7 +165,7 @@ fn pods_wake_their_set() {
 }
 
 #[test]
-fn a_replication_controller_keeps_its_pods_and_leaves_others_theirs() {
+fn replication_controller_manages_only_its_pods() {
     let template: Value = serde_json::from_str(TEMPLATE).unwrap();
     let spec = json!({ "replicas": 2, "selector": { "app": "x" }, "template": template });
     let controller = json!({ "metadata": { "generation": 1 }, "spec": spec, "status": { "observedGeneration": 1 } });
@@ -176,5 +176,5 @@ fn a_replication_controller_keeps_its_pods_and_leaves_others_theirs() {
     assert!(told[0].starts_with("create pods n/web-"), "{told:?}");
     let status = told.iter().find(|one| one.starts_with("update")).expect("a status");
     assert!(!status.contains("terminatingReplicas"), "{status}");
-    assert_eq!(world.told(&CONTROLLER, &key()), Vec::<String>::new(), "a ReplicaSet's controller has no part in it");
+    assert_eq!(world.told(&CONTROLLER, &key()), Vec::<String>::new(), "the ReplicaSet controller ignores it");
 }

@@ -1,9 +1,9 @@
-//! The claims of a StatefulSet's pods: made before the pod, and with it or with the set deleted where its author wants that.
+//! Creates the PVCs of a StatefulSet's pods and applies the retention policy.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/#stable-storage>,
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/#persistentvolumeclaim-retention>.
 //!
-//! Who deletes claims is the garbage collector: a claim that is to go with the set is owned by the set, one that is to go as
-//! the set is scaled down by the pod that goes.
+//! The garbage collector deletes the claims. For `whenDeleted: Delete` the set owns them, and for `whenScaled: Delete`
+//! the pod being removed owns them.
 
 use api::{
     kinds::{
@@ -26,20 +26,20 @@ use crate::{
     workload::{News, owner_reference},
 };
 
-/// A claim of a set's pod, by the name of the pod's volume.
+/// Returns the volume name and claim name for each claim of the pod with this ordinal.
 pub(super) fn of(set: &Value, ordinal: i64) -> impl Iterator<Item = (&str, String)> {
     let templates = items(set, "/spec/volumeClaimTemplates").iter().map(meta::name);
     templates.map(move |template| (template, format!("{template}-{}-{ordinal}", meta::name(set))))
 }
 
-/// Whether a claim of this name is of one of a set's pods.
+/// Returns whether a claim name belongs to one of the set's pods.
 pub(super) fn is_of(set: &Value, claim: &str) -> bool {
     let start = |template: &Value| format!("{}-{}-", meta::name(template), meta::name(set));
     let number = |template: &Value| claim.strip_prefix(&start(template)).map(|end| end.parse::<u32>().is_ok());
     items(set, "/spec/volumeClaimTemplates").iter().filter_map(number).any(|is_number| is_number)
 }
 
-/// Points a pod's volumes at its claims; those of the same names that its template has give way.
+/// Adds volumes for the pod's claims, replacing template volumes with the same names.
 pub(super) fn mount(set: &Value, ordinal: i64, spec: &mut Value) {
     let own: Vec<(&str, String)> = of(set, ordinal).collect();
     if own.is_empty() {
@@ -52,13 +52,13 @@ pub(super) fn mount(set: &Value, ordinal: i64, spec: &mut Value) {
     spec["volumes"] = all.into();
 }
 
-/// What stands between a pod and its claims.
+/// Why a pod's claims are not ready.
 pub(super) enum Lack {
-    /// Some are to be made first.
+    /// Some claims must be created first.
     Missing(Vec<Action>),
-    /// Another one of this name has to go first.
+    /// A claim with the same name is still terminating.
     Going(String),
-    /// One has to go with a pod before this one, of the same name.
+    /// A claim is owned by the previous pod with this name and awaits garbage collection.
     Stale,
 }
 
@@ -67,7 +67,7 @@ impl Set<'_> {
         self.view.get(&PERSISTENT_VOLUME_CLAIM, meta::namespace(self.set), name)
     }
 
-    /// What a pod that is to be made has to wait for.
+    /// Returns what a new pod must wait for, if anything.
     pub(super) fn lack(&self, ordinal: i64) -> Option<Lack> {
         let claims: Vec<Object> = of(self.set, ordinal).filter_map(|(_, name)| self.claim(&name)).collect();
         let pod = name_of(self.set, ordinal);
@@ -83,7 +83,7 @@ impl Set<'_> {
         going.map(|claim| Lack::Going(format!("pvc {} is being deleted", meta::name(claim))))
     }
 
-    /// Makes the claims of a pod that are not there, and tells why they could not be made before.
+    /// Creates a pod's missing claims and reports an earlier failure to create them.
     pub(super) fn missing(&self, ordinal: i64) -> Vec<Action> {
         let templates = items(self.set, "/spec/volumeClaimTemplates").iter().zip(of(self.set, ordinal));
         let missing = templates.filter(|(_, (_, name))| self.claim(name).is_none());
@@ -104,7 +104,7 @@ impl Set<'_> {
         refused.into_iter().chain([create.then(tell(News::normal("SuccessfulCreate", done)))]).collect()
     }
 
-    /// Makes the claims of a pod be owned as the set's policy wants it.
+    /// Sets the owners of a pod's claims according to the retention policy.
     pub(super) fn own_claims(&self, pod: &Value) -> Vec<Action> {
         let Some(ordinal) = ordinal_of(self.set, pod) else { return Vec::new() };
         let wanted = start(self.set)..start(self.set) + self.wanted();
@@ -117,7 +117,7 @@ impl Set<'_> {
         claims.flat_map(|claim| self.own(&claim, pod, owner)).collect()
     }
 
-    /// Makes a claim be owned by this one of the set and the pod, unless somebody else controls it or did before.
+    /// Makes `owner` the claim's controller, unless it has another controller or a stale reference.
     fn own(&self, claim: &Value, pod: &Value, owner: Option<&Value>) -> Vec<Action> {
         let references = meta::owner_references(claim);
         let ours =
@@ -153,7 +153,7 @@ impl Set<'_> {
     }
 }
 
-/// A claim from a set's template, with the labels that the set selects.
+/// Builds a claim from a template, adding the set's selector labels.
 fn made(set: &Value, template: &Value, name: String) -> Value {
     let mut labels = json!({});
     for (key, value) in entries(template, "/metadata/labels").chain(entries(set, "/spec/selector/matchLabels")) {
@@ -168,7 +168,7 @@ fn made(set: &Value, template: &Value, name: String) -> Value {
     json!({ "metadata": metadata, "spec": template.get("spec") })
 }
 
-/// Whether a reference is to the object of this kind and name, whichever it was.
+/// Returns whether an owner reference has this kind and name, regardless of UID.
 fn is(reference: &Value, kind: &str, name: &str) -> bool {
     text(reference, "/kind") == kind && text(reference, "/name") == name
 }
@@ -181,7 +181,7 @@ fn goes_deleted(set: &Value) -> bool {
     text(set, "/spec/persistentVolumeClaimRetentionPolicy/whenDeleted") == "Delete"
 }
 
-/// Whether an action makes or changes a claim: nothing but the next run looks at what comes after it.
+/// Returns whether an action writes a claim. Such writes trigger no watch, so the key must be requeued.
 pub(super) fn concerns(action: &Action) -> bool {
     match action {
         Action::Create { kind, .. } | Action::Update { kind, .. } => std::ptr::eq(*kind, &PERSISTENT_VOLUME_CLAIM),

@@ -1,4 +1,4 @@
-//! What makes a pod one of a StatefulSet's: its name, number, host name and revision. Main functions: [`ordinal_of`], [`make`].
+//! A StatefulSet pod's identity: name, ordinal, hostname and revision.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/#pod-identity>.
 
 use api::{
@@ -10,33 +10,33 @@ use serde_json::{Value, json};
 use super::claims;
 use crate::{Action, Patch, Preconditions, Target, history::template_of, workload::pod_of};
 
-/// Label of a pod: its own name, so that a Service can select it alone.
+/// Pod label: the pod's name, so that a Service can select it alone.
 const NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
 
-/// Label of a pod: its number.
+/// Pod label: the ordinal.
 const INDEX_LABEL: &str = "apps.kubernetes.io/pod-index";
 
-/// Label of a pod: the name of its revision.
+/// Pod label: the revision's name.
 const REVISION_LABEL: &str = "controller-revision-hash";
 
-/// The number in a pod's name, if it is a name of this set's pods.
+/// Parses the ordinal from a pod's name, if the name belongs to this set.
 pub(super) fn ordinal_of(set: &Value, pod: &Value) -> Option<i64> {
     let digits = meta::name(pod).strip_prefix(meta::name(set))?.strip_prefix('-')?;
     let ordinal = digits.parse::<i32>().ok().filter(|_| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
     (digits == ordinal.to_string()).then_some(ordinal.into())
 }
 
-/// The name of a set's pod.
+/// Returns the name of the pod with this ordinal.
 pub(super) fn name_of(set: &Value, ordinal: i64) -> String {
     format!("{}-{ordinal}", meta::name(set))
 }
 
-/// The name of the revision that a pod was made of.
+/// Returns the name of the revision that a pod was created from.
 pub(super) fn revision_of(pod: &Value) -> &str {
     meta::label(pod, REVISION_LABEL).unwrap_or_default()
 }
 
-/// A pod of a revision.
+/// Creates a pod from a revision.
 pub(super) fn make(set: &Value, revision: &Value, ordinal: i64) -> Action {
     let name = name_of(set, ordinal);
     let mut template = template_of(revision);
@@ -52,7 +52,7 @@ pub(super) fn make(set: &Value, revision: &Value, ordinal: i64) -> Action {
     pod_of(set, &template, name)
 }
 
-/// Gives a pod back the label that it is found by.
+/// Restores the pod name label.
 pub(super) fn repair(pod: &Value) -> Option<Action> {
     if meta::label(pod, NAME_LABEL) == Some(meta::name(pod)) {
         return None;

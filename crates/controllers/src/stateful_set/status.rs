@@ -1,4 +1,4 @@
-//! The status of a StatefulSet: how many of its pods are what.
+//! Computes a StatefulSet's status.
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/stateful-set-v1/#StatefulSetStatus>.
 
 use api::{
@@ -15,12 +15,11 @@ impl Set<'_> {
         i64::try_from(self.pods.iter().filter(|pod| is(pod)).count()).unwrap_or(i64::MAX)
     }
 
-    /// Pods of a revision that are there to stay.
+    /// Counts the non-terminating pods of a revision.
     pub(super) fn of_revision(&self, revision: &Value) -> i64 {
         self.counted(|pod| !meta::is_being_deleted(pod) && revision_of(pod) == meta::name(revision))
     }
 
-    /// How things are.
     pub(super) fn status(&self) -> Value {
         let (mut current, mut name) = (self.of_revision(self.current), meta::name(self.current));
         let (all, updated) = (self.counted(|_| true), self.of_revision(self.update));

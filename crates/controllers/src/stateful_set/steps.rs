@@ -1,8 +1,8 @@
-//! What to do next about the pods of a StatefulSet. Main type: [`Set`].
+//! Plans the next pod changes for a StatefulSet.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/#deployment-and-scaling-guarantees>.
 //!
-//! In order: missing pods from the lowest number on, then those that are too many from the highest on, then old ones from the
-//! highest on. `OrderedReady` takes one step at a time and goes no further than the first pod that is not available.
+//! First, missing pods are created in ascending order. Then excess pods are deleted, and finally outdated pods, both in
+//! descending order. `OrderedReady` takes one step at a time and stops at the first unavailable pod.
 
 use api::{
     kinds::{
@@ -27,34 +27,35 @@ use crate::{
     workload::{News, available_at, batch, end_pod, ready_since, sooner},
 };
 
-/// Pods made or deleted in one run at most, as upstream.
+/// The maximum number of pods created or deleted per run. Same as upstream.
 const BURST: usize = 500;
 
-/// Numbers that are looked at: more than a cluster runs pods, and not as many as a slip of the hand may ask for.
+/// The maximum number of ordinals considered. It exceeds any cluster's pod count, but guards against a mistyped replica
+/// count.
 const SLOTS_MAX: i64 = 100_000;
 
-/// Time after which a name that somebody else has is tried again: nothing tells when it is free.
+/// The retry delay when an unrelated pod has the name. No watch reports when the name becomes free.
 const TAKEN_PAUSE: SignedDuration = SignedDuration::from_secs(10);
 
-/// A set and its pods as one run sees them.
+/// A StatefulSet and its pods, for one run.
 pub(super) struct Set<'a> {
     pub(super) view: &'a dyn View,
     pub(super) set: &'a Value,
     pub(super) now: Timestamp,
-    /// The revision that pods below the partition have.
+    /// The revision of the pods below the partition.
     pub(super) current: &'a Value,
-    /// The revision that all others are to have.
+    /// The target revision of all other pods.
     pub(super) update: &'a Value,
     pub(super) pods: &'a [Object],
 }
 
-/// One number of those wanted, and its pod if there is one.
+/// A desired ordinal and its pod, if it exists.
 struct Slot {
     ordinal: i64,
     pod: Option<Object>,
 }
 
-/// What to do, and whether anything else may be done now.
+/// The actions for one ordinal, and whether they block later ordinals.
 struct Step {
     actions: Vec<Action>,
     blocks: bool,
@@ -67,17 +68,17 @@ impl Step {
 }
 
 impl Set<'_> {
-    /// Pods wanted.
+    /// Returns the desired replica count.
     pub(super) fn wanted(&self) -> i64 {
         count(self.set, "/spec/replicas")
     }
 
-    /// Whether a pod runs and is ready.
+    /// Returns whether the pod is running and ready.
     pub(super) fn is_ready(&self, pod: &Value) -> bool {
         text(pod, "/status/phase") == "Running" && ready_since(pod).is_some()
     }
 
-    /// Whether it has been ready for long enough.
+    /// Returns whether the pod has been ready for `minReadySeconds`.
     pub(super) fn is_available(&self, pod: &Value) -> bool {
         let at = available_at(pod, count(self.set, "/spec/minReadySeconds"));
         text(pod, "/status/phase") == "Running" && at.is_some_and(|at| at <= self.now)
@@ -91,7 +92,7 @@ impl Set<'_> {
         text(self.set, "/spec/podManagementPolicy") != "Parallel"
     }
 
-    /// What to do, and when a pod will have been ready for long enough.
+    /// Plans the pod changes and the next wake-up.
     pub(super) fn plan(&self) -> Plan {
         if meta::is_being_deleted(self.set) {
             return Plan::default();
@@ -120,7 +121,7 @@ impl Set<'_> {
         actions
     }
 
-    /// The numbers wanted, from the lowest on.
+    /// Returns the desired ordinals in ascending order.
     fn slots(&self) -> Vec<Slot> {
         let first = start(self.set);
         let numbers = first..first + self.wanted().min(SLOTS_MAX);
@@ -134,7 +135,7 @@ impl Set<'_> {
         slots
     }
 
-    /// Pods with other numbers, from the highest on.
+    /// Returns the pods outside the desired ordinals, highest first.
     fn condemned(&self) -> Vec<&Object> {
         let wanted = start(self.set)..start(self.set) + self.wanted();
         let numbered = self.pods.iter().filter_map(|pod| Some((ordinal_of(self.set, pod)?, pod)));
@@ -143,7 +144,7 @@ impl Set<'_> {
         others.into_iter().map(|(_, pod)| pod).collect()
     }
 
-    /// Makes pods that are missing, anew those that ended. Tells whether that is all that can be done now.
+    /// Creates missing pods and deletes terminal ones for recreation. Also returns whether further steps are blocked.
     fn fill(&self, slots: &[Slot]) -> (Vec<Action>, bool) {
         let missing = slots.iter().filter(|slot| slot.pod.is_none()).count();
         let mut may_make = batch(slots.len() - missing, missing, self.view.failure().is_some()).min(BURST);
@@ -165,7 +166,7 @@ impl Set<'_> {
         (actions, false)
     }
 
-    /// Makes a missing pod, where its name is free and its claims are there, and tells why one could not be made before.
+    /// Creates a missing pod once its name is free and its claims exist. Reports an earlier failure.
     fn step_in(&self, ordinal: i64) -> Step {
         if self.is_taken(ordinal) {
             return Step::of(None, true);
@@ -181,7 +182,7 @@ impl Set<'_> {
         }
     }
 
-    /// Whether there is a pod of the name that is not this set's.
+    /// Returns whether a pod that this set does not own has the name.
     fn is_taken(&self, ordinal: i64) -> bool {
         self.view.get(&POD, meta::namespace(self.set), &name_of(self.set, ordinal)).is_some()
     }
@@ -201,10 +202,10 @@ impl Set<'_> {
         Step { actions, blocks: false }
     }
 
-    /// Ends pods that are too many: in order the highest, and that only while all others are well, or it is the first that
-    /// is not. Tells whether that is all that can be done now.
+    /// Deletes excess pods, and returns whether further steps are blocked. With `OrderedReady`, deletes only the
+    /// highest, and only if it is available or is the first unhealthy pod.
     fn shrink(&self, slots: &[Slot], condemned: &[&Object]) -> (Vec<Action>, bool) {
-        // What becomes of their claims is settled while they are there.
+        // Update the claims' owners while the pods still exist.
         let owned: Vec<Action> = condemned.iter().flat_map(|pod| self.own_claims(pod)).collect();
         if !owned.is_empty() {
             return (owned, true);
@@ -221,7 +222,7 @@ impl Set<'_> {
         (goes.then(|| self.end(pod)).into_iter().collect(), true)
     }
 
-    /// Ends pods of old revisions, so that they are made anew.
+    /// Deletes pods of old revisions so that they are recreated.
     fn renew(&self, slots: &[Slot]) -> Vec<Action> {
         let partition = usize::try_from(count(self.set, "/spec/updateStrategy/rollingUpdate/partition"));
         let Some(slots) = slots.get(partition.unwrap_or_default()..) else { return Vec::new() };
@@ -231,7 +232,7 @@ impl Set<'_> {
         }
     }
 
-    /// The highest old one, unless one above it is not well.
+    /// Deletes the highest outdated pod, unless a pod above it is unhealthy.
     fn renew_one(&self, slots: &[Slot]) -> Option<Action> {
         for slot in slots.iter().rev() {
             let pod = slot.pod.as_ref()?;
@@ -245,8 +246,8 @@ impl Set<'_> {
         None
     }
 
-    /// Old ones from the highest on, while no more than some are missing. Old ones that are not well count only as they are
-    /// replaced, so that a broken revision can be left.
+    /// Deletes outdated pods, highest first, within `maxUnavailable`. Unhealthy outdated pods count only once they are
+    /// being replaced, so a broken revision can be rolled back.
     fn renew_several(&self, slots: &[Slot], most: i64) -> Vec<Action> {
         let is_old = |pod: &Object| self.is_old(pod) && !meta::is_being_deleted(pod);
         let is_missing = |slot: &&Slot| slot.pod.as_ref().is_none_or(|pod| !is_old(pod) && !self.is_well(pod));
@@ -260,7 +261,7 @@ impl Set<'_> {
         revision_of(pod) != meta::name(self.update)
     }
 
-    /// The revision that a new pod of this number has.
+    /// Returns the revision for a new pod with this ordinal.
     fn revision(&self, ordinal: i64) -> &Value {
         let rolling = self.set.pointer("/spec/updateStrategy/rollingUpdate").filter(|rolling| rolling.is_object());
         let is_rolling = text(self.set, "/spec/updateStrategy/type") == "RollingUpdate";

@@ -1,4 +1,4 @@
-//! StatefulSets of a simulated cluster, and decisions as tables.
+//! StatefulSet tests on a simulated cluster.
 
 use api::{kinds::Kind, meta};
 use serde_json::{Value, json};
@@ -12,14 +12,14 @@ fn key() -> Key {
     Key::new("n", "web")
 }
 
-/// A set in a cluster, and what happened to its pods.
+/// A simulated cluster with one StatefulSet.
 struct Cluster {
     world: World,
     second: i64,
 }
 
 impl Cluster {
-    /// A set of so many with this change of its spec.
+    /// Creates a set with `change` merged into its spec.
     fn new(replicas: i64, change: Value) -> Self {
         let template: Value = serde_json::from_str(TEMPLATE).unwrap();
         let selector = json!({ "matchLabels": { "app": "x" } });
@@ -30,7 +30,7 @@ impl Cluster {
         Self { world, second: 0 }
     }
 
-    /// As many, ready.
+    /// Creates a set and runs until its pods are ready.
     fn settled(replicas: i64, change: Value) -> Self {
         let mut cluster = Self::new(replicas, change);
         cluster.settle();
@@ -63,12 +63,12 @@ impl Cluster {
         self
     }
 
-    /// Something is wrong with a pod.
+    /// Marks a pod as not ready.
     fn sicken(&mut self, pod: &str) -> &mut Self {
         self.change(pod, json!({ "status": { "conditions": [{ "type": "Ready", "status": "False" }] } }))
     }
 
-    /// What a run does to pods: `+web-0`, `-web-0`.
+    /// Reconciles once and returns the creations and deletions, such as `+web-0` or `-web-0`.
     fn step(&mut self) -> String {
         self.second += 1;
         self.world = std::mem::take(&mut self.world).at(self.second);
@@ -80,10 +80,10 @@ impl Cluster {
         told.iter().filter_map(verb).collect::<Vec<_>>().join(" ")
     }
 
-    /// Runs until nothing happens, with pods ready as soon as they are there; what happened to pods, run by run.
+    /// Reconciles repeatedly and returns each run's pod changes. Pods become ready at once.
     fn settle(&mut self) -> String {
         let mut all = Vec::new();
-        // Revision, pods and status each take a run or two for every pod.
+        // The revision, each pod and the status take one or two runs each.
         for _ in 0..100 {
             let done = self.step();
             all.push(done);
@@ -93,7 +93,7 @@ impl Cluster {
         all.join(", ")
     }
 
-    /// Images of the pods, by number.
+    /// Returns the pods' images, by ordinal.
     fn images(&self) -> String {
         let image = |pod: Object| text(&pod, "/spec/containers/0/image").to_owned();
         self.world.list(&POD, "n").map(image).collect::<Vec<_>>().join(" ")
@@ -120,7 +120,7 @@ fn rolling(rolling: Value) -> Value {
 }
 
 #[test]
-fn pods_are_made_in_order_each_once_the_one_before_is_ready() {
+fn creates_pods_in_order_after_readiness() {
     let mut cluster = Cluster::new(3, json!({}));
     assert_eq!([cluster.step(), cluster.step(), cluster.step()], ["", "+web-0", ""], "the revision comes first");
     assert_eq!(cluster.settle(), "+web-1, +web-2");
@@ -134,15 +134,15 @@ fn pods_are_made_in_order_each_once_the_one_before_is_ready() {
 }
 
 #[test]
-fn pods_are_ended_from_the_highest_on_while_all_are_well() {
+fn scales_down_from_highest_while_healthy() {
     let mut cluster = Cluster::settled(4, json!({}));
     assert_eq!(cluster.scale(1).settle(), "-web-3, -web-2, -web-1");
     let mut ill = Cluster::settled(3, json!({}));
-    assert_eq!(ill.scale(1).sicken("web-0").step(), "", "one that stays is not well");
+    assert_eq!(ill.scale(1).sicken("web-0").step(), "", "a remaining pod is unhealthy");
     let mut ill = Cluster::settled(4, json!({}));
-    assert_eq!(ill.scale(1).sicken("web-2").sicken("web-3").step(), "", "another one is not well");
+    assert_eq!(ill.scale(1).sicken("web-2").sicken("web-3").step(), "", "another excess pod is unhealthy");
     let mut ill = Cluster::settled(3, json!({}));
-    assert_eq!(ill.scale(1).sicken("web-2").step(), "-web-2", "the one that goes is the one that is not");
+    assert_eq!(ill.scale(1).sicken("web-2").step(), "-web-2", "the excess pod is the only unhealthy one");
     assert_eq!(Cluster::settled(3, parallel()).scale(0).step(), "-web-2 -web-1 -web-0");
     let mut moved = Cluster::settled(2, json!({}));
     let told = moved.edit(&|set| set["spec"]["ordinals"] = json!({ "start": 1 })).settle();
@@ -150,7 +150,7 @@ fn pods_are_ended_from_the_highest_on_while_all_are_well() {
 }
 
 #[test]
-fn a_pod_is_never_there_twice() {
+fn never_duplicates_a_pod() {
     let going = json!({ "metadata": { "deletionTimestamp": "2026-01-01T00:00:00Z" } });
     for policy in [json!({}), parallel()] {
         let mut cluster = Cluster::settled(2, policy);
@@ -160,23 +160,23 @@ fn a_pod_is_never_there_twice() {
     }
     let mut foreign = Cluster::new(1, json!({}));
     foreign.world.create(&POD, "n", json!({ "metadata": { "name": "web-0" }, "spec": {} }));
-    assert_eq!(foreign.settle(), "", "the name is somebody else's");
+    assert_eq!(foreign.settle(), "", "an unrelated pod has the name");
     assert!(foreign.world.plan(&CONTROLLER, &key()).wake_at.is_some());
 }
 
 #[test]
-fn pods_that_ended_are_made_anew() {
+fn recreates_terminal_pods() {
     for phase in ["Failed", "Succeeded"] {
         let mut cluster = Cluster::settled(2, json!({}));
         assert_eq!(cluster.change("web-1", json!({ "status": { "phase": phase } })).settle(), "-web-1, +web-1");
     }
     let mut cluster = Cluster::settled(1, json!({}));
     let over = json!({ "metadata": { "deletionTimestamp": "2026-01-01T00:00:00Z" }, "status": { "phase": "Failed" } });
-    assert_eq!(cluster.change("web-0", over).settle(), "", "it is on its way out");
+    assert_eq!(cluster.change("web-0", over).settle(), "", "the pod is still terminating");
 }
 
 #[test]
-fn updates_go_from_the_highest_on() {
+fn updates_from_highest_ordinal() {
     let check = |change: Value, told: &str, images: &str| {
         let mut cluster = Cluster::settled(3, change);
         assert_eq!(cluster.set_image("a:2").settle(), told);
@@ -194,7 +194,7 @@ fn updates_go_from_the_highest_on() {
 }
 
 #[test]
-fn a_pod_below_the_partition_comes_back_as_it_was() {
+fn pod_below_partition_keeps_old_revision() {
     let mut cluster = Cluster::settled(3, rolling(json!({ "partition": 2 })));
     cluster.set_image("a:2").settle();
     for pod in ["web-0", "web-2"] {
@@ -211,7 +211,7 @@ fn a_pod_below_the_partition_comes_back_as_it_was() {
 }
 
 #[test]
-fn a_broken_revision_stops_an_update_and_can_be_left() {
+fn broken_revision_halts_update_and_can_be_rolled_back() {
     let mut cluster = Cluster::settled(3, parallel());
     cluster.set_image("a:2").step();
     assert_eq!(cluster.step(), "-web-2");
@@ -222,11 +222,11 @@ fn a_broken_revision_stops_an_update_and_can_be_left() {
     (0..4).for_each(|_| _ = several.step());
     assert_eq!(several.set_image("a:3").images(), "a:1 a:1 a:1");
     several.step();
-    assert_eq!(several.step(), "-web-2", "old ones that are not well do not stand in the way");
+    assert_eq!(several.step(), "-web-2", "unhealthy outdated pods do not block the update");
 }
 
 #[test]
-fn a_pod_has_a_name_that_lasts() {
+fn pod_has_stable_identity() {
     let cluster = Cluster::settled(2, json!({}));
     let pod = cluster.world.object(&POD, "n", "web-1");
     let label = |key: &str| meta::label(&pod, key).unwrap_or_default().to_owned();
@@ -247,7 +247,7 @@ fn a_pod_has_a_name_that_lasts() {
 }
 
 #[test]
-fn only_names_of_its_own_are_its_pods() {
+fn owns_only_pods_with_ordinal_names() {
     let check = |name: &str, expect: Option<i64>| {
         let named = |name: &str| json!({ "metadata": { "name": name } });
         assert_eq!(identity::ordinal_of(&named("web"), &named(name)), expect, "{name}");
@@ -260,7 +260,7 @@ fn only_names_of_its_own_are_its_pods() {
 }
 
 #[test]
-fn the_status_tells_how_far_an_update_is() {
+fn status_reports_update_progress() {
     let mut cluster = Cluster::settled(2, rolling(json!({ "partition": 1 })));
     let first = text(&cluster.set(), "/status/currentRevision").to_owned();
     let counts = |cluster: &Cluster| {
@@ -283,7 +283,7 @@ fn the_status_tells_how_far_an_update_is() {
 }
 
 #[test]
-fn templates_are_kept_to_go_back_to() {
+fn keeps_revision_history() {
     let mut cluster = Cluster::settled(1, json!({ "revisionHistoryLimit": 1 }));
     let kept = |cluster: &Cluster| {
         cluster.revisions().iter().map(|(number, image)| format!("{number}={image}")).collect::<Vec<_>>().join(" ")
@@ -292,16 +292,16 @@ fn templates_are_kept_to_go_back_to() {
     cluster.set_image("a:2").settle();
     assert_eq!(kept(&cluster), "1=a:1 2=a:2");
     cluster.set_image("a:1").settle();
-    assert_eq!(kept(&cluster), "2=a:2 3=a:1", "one that comes back is numbered anew");
+    assert_eq!(kept(&cluster), "2=a:2 3=a:1", "a reused revision is renumbered");
     cluster.set_image("a:3").settle();
-    assert_eq!(kept(&cluster), "3=a:1 4=a:3", "the oldest beyond the limit goes");
+    assert_eq!(kept(&cluster), "3=a:1 4=a:3", "the oldest revision beyond the limit is deleted");
     let revision = cluster.world.list(&CONTROLLER_REVISION, "n").next().expect("a revision");
     assert_eq!(revision["data"]["spec"]["template"]["$patch"], "replace");
     assert_eq!(meta::label(&revision, "app"), Some("x"));
 }
 
 #[test]
-fn a_name_that_is_taken_makes_another() {
+fn revision_name_collision_changes_hash() {
     let name = text(&Cluster::settled(1, json!({})).set(), "/status/updateRevision").to_owned();
     let stranger = json!({ "metadata": { "name": name }, "data": {}, "revision": 1 });
     let mut other = Cluster::new(1, json!({}));
@@ -311,7 +311,7 @@ fn a_name_that_is_taken_makes_another() {
     assert_ne!(text(&other.set(), "/status/updateRevision"), name);
 }
 
-/// A set with two templates of claims and this policy (`whenDeleted`, `whenScaled`).
+/// Returns a set with two claim templates and this retention policy (`whenDeleted`, `whenScaled`).
 fn claiming(replicas: i64, deleted: &str, scaled: &str) -> Cluster {
     let template = |name: &str| json!({ "metadata": { "name": name, "labels": { "own": "1" } }, "spec": { "x": 1 } });
     let policy = json!({ "whenDeleted": deleted, "whenScaled": scaled });
@@ -329,7 +329,7 @@ fn claims(cluster: &Cluster) -> Vec<Object> {
     cluster.world.list(&PERSISTENT_VOLUME_CLAIM, "n").collect()
 }
 
-/// Claims and the names of their owners.
+/// Returns the claims and the names of their owners.
 fn owned(cluster: &Cluster) -> String {
     let owners = |one: &Object| {
         let names = meta::owner_references(one).iter().map(|owner| text(owner, "/name")).collect::<Vec<_>>().join("+");
@@ -339,7 +339,7 @@ fn owned(cluster: &Cluster) -> String {
 }
 
 #[test]
-fn claims_come_before_their_pod_and_outlast_it() {
+fn claims_are_created_first_and_outlive_pod() {
     let mut cluster = claiming(2, "Retain", "Retain");
     assert_eq!([cluster.step(), cluster.step()], ["", ""], "the revision, then the claims");
     assert_eq!(owned(&cluster), "data-web-0= log-web-0=");
@@ -363,7 +363,7 @@ fn claims_come_before_their_pod_and_outlast_it() {
 }
 
 #[test]
-fn claims_go_with_what_their_policy_says() {
+fn claim_owners_follow_retention_policy() {
     let check = |deleted: &str, scaled: &str, whole: &str, less: &str| {
         let mut cluster = claiming(2, deleted, scaled);
         cluster.settle();
@@ -386,7 +386,7 @@ fn claims_go_with_what_their_policy_says() {
 }
 
 #[test]
-fn claims_of_others_are_left_alone() {
+fn ignores_claims_with_other_owners() {
     let owner = |kind: &str, name: &str, uid: &str| {
         let version = if kind == "Pod" { "v1" } else { "apps/v1" };
         json!([{ "apiVersion": version, "kind": kind, "name": name, "uid": uid, "controller": true }])
@@ -401,12 +401,12 @@ fn claims_of_others_are_left_alone() {
     check(json!([]), "+web-0 data-web-0=web log-web-0=web");
     check(owner("StatefulSet", "web", "before"), "+web-0 data-web-0=web log-web-0=web");
     check(owner("Deployment", "other", "o"), "+web-0 data-web-0=other log-web-0=web");
-    // It goes with the pod that had the name before.
+    // The claim is owned by the previous pod with this name.
     check(owner("Pod", "web-0", "before"), " data-web-0=web-0");
 }
 
 #[test]
-fn a_claim_that_goes_holds_its_pod_back() {
+fn terminating_claim_blocks_pod() {
     let mut cluster = claiming(1, "Retain", "Retain");
     let going = json!({ "metadata": { "name": "log-web-0", "deletionTimestamp": "2026-01-01T00:00:00Z" }, "spec": {} });
     cluster.world.create(&PERSISTENT_VOLUME_CLAIM, "n", going);
@@ -419,7 +419,7 @@ fn a_claim_that_goes_holds_its_pod_back() {
 }
 
 #[test]
-fn a_claim_that_was_refused_is_told() {
+fn reports_claim_create_failure() {
     let mut cluster = claiming(1, "Retain", "Retain");
     cluster.step();
     cluster.world = std::mem::take(&mut cluster.world).failed("exceeded quota");
@@ -431,7 +431,7 @@ fn a_claim_that_was_refused_is_told() {
 }
 
 #[test]
-fn what_was_refused_is_told() {
+fn reports_pod_create_failure() {
     let mut cluster = Cluster::new(1, json!({}));
     cluster.step();
     cluster.world = std::mem::take(&mut cluster.world).failed("exceeded quota");
@@ -441,7 +441,7 @@ fn what_was_refused_is_told() {
 }
 
 #[test]
-fn pods_are_available_only_after_a_while() {
+fn honors_min_ready_seconds() {
     let mut cluster = Cluster::new(2, json!({ "minReadySeconds": 30 }));
     (0..2).for_each(|_| _ = cluster.step());
     cluster.world.run_pods();
@@ -453,7 +453,7 @@ fn pods_are_available_only_after_a_while() {
 }
 
 #[test]
-fn a_set_that_is_deleted_does_nothing_to_its_pods() {
+fn terminating_set_leaves_pods_alone() {
     let mut cluster = Cluster::settled(2, json!({}));
     let dying = json!("2026-01-01T00:00:00Z");
     cluster.edit(&|set| set["metadata"]["deletionTimestamp"] = dying.clone()).set_image("a:2").scale(0);
@@ -462,7 +462,7 @@ fn a_set_that_is_deleted_does_nothing_to_its_pods() {
 }
 
 #[test]
-fn changes_of_what_it_has_wake_it() {
+fn owned_object_changes_enqueue_set() {
     let owner =
         json!([{ "kind": "StatefulSet", "apiVersion": "apps/v1", "name": "web", "uid": "u", "controller": true }]);
     let check = |kind: &'static Kind, object: Value, expect: &[&str]| {

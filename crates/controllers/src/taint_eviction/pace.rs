@@ -1,6 +1,6 @@
-//! How quickly nodes that are not ready lose their pods: one after the other, and none while most are in trouble, for then the trouble
-//! is hardly theirs. Main function: [`earliest`]. Spec:
-//! <https://kubernetes.io/docs/concepts/architecture/nodes/#rate-limits-on-eviction>.
+//! Rate-limits evictions from unhealthy nodes. Nodes are drained one at a time, and evictions slow down or stop while
+//! most nodes are unhealthy, because the fault then probably lies elsewhere.
+//! Spec: <https://kubernetes.io/docs/concepts/architecture/nodes/#rate-limits-on-eviction>.
 
 use std::collections::BTreeMap;
 
@@ -16,38 +16,39 @@ use serde_json::Value;
 
 use crate::View;
 
-/// Taints of nodes that are not ready.
+/// The taints of unhealthy nodes.
 const KEYS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 
-/// Between two nodes of a zone: upstream's `node-eviction-rate`.
+/// The interval between two nodes of a zone: upstream's `node-eviction-rate`.
 const INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 
-/// The same in a large zone most of which is in trouble: `secondary-node-eviction-rate`.
+/// The interval in a large unhealthy zone: `secondary-node-eviction-rate`.
 const SLOW_INTERVAL: SignedDuration = SignedDuration::from_secs(100);
 
-/// Nodes of a large zone: more than `large-cluster-size-threshold`.
+/// A zone with more nodes than this is large: `large-cluster-size-threshold`.
 const LARGE: usize = 50;
 
-/// Percent of a zone's nodes that make it a zone in trouble, where they are more than two: `unhealthy-zone-threshold`.
+/// A zone is unhealthy if this percentage of its nodes, and more than two, are unhealthy: `unhealthy-zone-threshold`.
 const TROUBLE_PERCENT: usize = 55;
 
-/// Until then pods stay where most nodes of the cluster are not ready: upstream's default toleration.
+/// The minimum delay while most of the cluster's nodes are unhealthy: upstream's default toleration.
 const PATIENCE: SignedDuration = SignedDuration::from_secs(300);
 
-/// Pause before a zone in trouble is looked at again.
+/// The delay before an unhealthy zone is checked again.
 const LOOK: SignedDuration = SignedDuration::from_secs(10);
 
 /// The nodes of a zone.
 #[derive(Default)]
 struct Zone {
     nodes: usize,
-    /// Since when they are not ready, and their names.
+    /// The unhealthy nodes: since when, and their names.
     lost: Vec<(Timestamp, String)>,
 }
 
-/// When a node may lose its pods; past, where nothing holds it up. `taints` are those that drive pods away.
+/// Returns the earliest time to evict a node's pods, which is in the past if nothing delays it. `taints` are its
+/// NoExecute taints.
 pub(super) fn earliest(view: &dyn View, node: &Value, taints: &[&Value], now: Timestamp) -> Timestamp {
     if !taints.iter().any(|taint| KEYS.contains(&text(taint, "/key"))) {
         return Timestamp::MIN;
@@ -69,7 +70,7 @@ pub(super) fn earliest(view: &dyn View, node: &Value, taints: &[&Value], now: Ti
 }
 
 impl Zone {
-    /// When it is this node's turn.
+    /// Returns this node's turn in the zone's eviction queue.
     fn turn(&self, node: &str, all_lost: bool, now: Timestamp) -> Timestamp {
         let in_trouble = self.lost.len() > 2 && self.lost.len() * 100 >= self.nodes * TROUBLE_PERCENT;
         let whole = self.lost.len() == self.nodes;
@@ -113,7 +114,7 @@ mod tests {
     use super::*;
     use crate::world::World;
 
-    /// When the last of the lost nodes may lose its pods, in seconds after it was lost; all were at the same time.
+    /// Checks when the last unhealthy node may be drained, in seconds after all of them failed together.
     fn check(zones: &[(usize, usize)], expect: Option<i64>) {
         let (mut world, mut last) = (World::default(), String::new());
         for (zone, (nodes, lost)) in zones.iter().enumerate() {
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_lose_their_pods_one_by_one_and_not_all() {
+    fn rate_limits_evictions_per_zone() {
         check(&[(3, 1)], Some(0));
         check(&[(5, 2)], Some(10));
         check(&[(3, 2)], Some(300));

@@ -1,4 +1,4 @@
-//! How long a pod bears a node's taints. Main type: [`Tolerance`].
+//! Computes how long a pod tolerates a node's taints.
 
 use api::{
     kinds::read::{items, text},
@@ -7,17 +7,17 @@ use api::{
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
-/// How long a pod bears all of some NoExecute taints.
+/// How long a pod tolerates a set of NoExecute taints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tolerance {
-    /// It stays.
+    /// The pod is never evicted.
     Forever,
-    /// It goes at this time, which may be past.
+    /// The pod is evicted at this time, which may be in the past.
     Until(Timestamp),
 }
 
 impl Tolerance {
-    /// Of a pod, for all these taints together.
+    /// Evaluates a pod against all the taints.
     pub(crate) fn of(pod: &Value, taints: &[&Value]) -> Self {
         let ends = taints.iter().filter_map(|taint| match wait(pod, taint) {
             None => Some(Timestamp::MIN),
@@ -27,14 +27,14 @@ impl Tolerance {
         ends.min().map_or(Self::Forever, Self::Until)
     }
 
-    /// The shortest time that it bears one of them; `None` where none has a limit, or one is not borne at all.
+    /// Returns the shortest toleration, or `None` if all are unlimited or a taint is not tolerated.
     pub(crate) fn wait(pod: &Value, taints: &[&Value]) -> Option<SignedDuration> {
         let waits: Option<Vec<_>> = taints.iter().map(|taint| wait(pod, taint)).collect();
         waits?.into_iter().flatten().min()
     }
 }
 
-/// How long one taint is borne: not at all, for a time, or (`Some(None)`) without limit.
+/// Returns how long one taint is tolerated: `None` if not at all, `Some(None)` if without limit.
 fn wait(pod: &Value, taint: &Value) -> Option<Option<SignedDuration>> {
     let covering = items(pod, "/spec/tolerations").iter().filter(|toleration| covers(toleration, taint));
     let seconds: Vec<Option<i64>> = covering.map(|toleration| toleration["tolerationSeconds"].as_i64()).collect();
@@ -48,7 +48,7 @@ fn added(taint: &Value) -> Timestamp {
     meta::parse_time(text(taint, "/timeAdded")).unwrap_or(Timestamp::MIN)
 }
 
-/// Whether a toleration matches a taint; an empty key or effect matches all.
+/// Returns whether a toleration matches a taint. An empty key or effect matches all.
 fn covers(toleration: &Value, taint: &Value) -> bool {
     let empty_or_same = |field: &str| ["", text(taint, field)].contains(&text(toleration, field));
     let value = match text(toleration, "/operator") {

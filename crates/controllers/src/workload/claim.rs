@@ -1,7 +1,7 @@
-//! Whose a pod is: owners adopt orphans that they select, and let go what they select no longer. Main type: [`Claim`].
+//! Pod ownership: owners adopt matching orphans and release pods that no longer match.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/replicaset/#non-template-pod-acquisitions>.
 //!
-//! An owner looks for orphans when it is new, and an orphan for an owner when it changes: nobody lists all pods each time.
+//! A new owner searches for orphans, and a changed orphan searches for an owner, so most runs do not list all pods.
 
 use api::{
     kinds::{
@@ -18,36 +18,36 @@ use serde_json::Value;
 use super::{adopt, controlled, is_active, labels, release};
 use crate::{Action, Change, Key, Plan, View, view::Object};
 
-/// Start of the name of a key that stands for a pod without a controller; no object's name has it.
+/// The key prefix for a pod without a controller. No object name can start with it.
 const ORPHAN: &str = "orphan/";
 
-/// How the owners of one kind claim pods.
+/// The adoption rules for owners of one kind.
 pub(crate) struct Claim {
     pub(crate) kind: &'static Kind,
-    /// Whether an owner can have a pod at all, beside selecting it: `(owner, pod)`.
+    /// An extra `(owner, pod)` check besides the selector.
     fits: fn(&Value, &Value) -> bool,
-    /// Whether owners keep their earlier templates, as ControllerRevisions.
+    /// Whether owners also adopt ControllerRevisions.
     keeps_revisions: bool,
 }
 
-/// The pods of an owner, and what is to be done about whose they are.
+/// An owner's pods, and the actions that release those that no longer match.
 pub(crate) struct Claimed {
     pub(crate) pods: Vec<Object>,
     pub(crate) actions: Vec<Action>,
 }
 
 impl Claim {
-    /// Owners that have every pod that they select.
+    /// Rules for owners that adopt every selected pod.
     pub(crate) const fn any(kind: &'static Kind) -> Self {
         Self::only(kind, |_, _| true)
     }
 
-    /// Owners that have only some.
+    /// Rules for owners that adopt only the selected pods that `fits` accepts.
     pub(crate) const fn only(kind: &'static Kind, fits: fn(&Value, &Value) -> bool) -> Self {
         Self { kind, fits, keeps_revisions: false }
     }
 
-    /// Owners that keep their earlier templates, too.
+    /// Also adopts ControllerRevisions.
     pub(crate) const fn with_revisions(self) -> Self {
         Self { keeps_revisions: true, ..self }
     }
@@ -56,7 +56,7 @@ impl Claim {
         text(owner, "/kind") == self.kind.kind && text(owner, "/apiVersion") == self.kind.api_version()
     }
 
-    /// The owner that controls a pod; and a pod that nobody controls, if somebody may want it now.
+    /// Enqueues the pod's controller, or the pod itself if it is an orphan that may now be adopted.
     pub(crate) fn of_pods(&self, change: &dyn Change, keys: &mut Vec<Key>) {
         self.of_owned(change, keys);
         let (old, new) = (change.before(), change.after());
@@ -67,7 +67,7 @@ impl Claim {
         }
     }
 
-    /// The owner that controls something else that it has.
+    /// Enqueues the controller of any owned object.
     pub(crate) fn of_owned(&self, change: &dyn Change, keys: &mut Vec<Key>) {
         let (old, new) = (change.before(), change.after());
         let owners = [&old, &new].into_iter().flatten().filter_map(|one| meta::controller_of(one));
@@ -75,7 +75,7 @@ impl Claim {
         keys.extend(own.map(|owner| Key::new(change.namespace(), text(owner, "/name"))));
     }
 
-    /// Has an orphan taken in, or an owner attended to.
+    /// Handles an orphan's key, or adopts orphans for an owner and otherwise reconciles it.
     pub(crate) fn reconcile(&self, view: &dyn View, key: &Key, attend: impl FnOnce(&Object) -> Plan) -> Plan {
         if let Some(pod) = key.name.strip_prefix(ORPHAN) {
             return Plan { actions: self.take_in(view, &key.namespace, pod), wake_at: None };
@@ -85,7 +85,7 @@ impl Claim {
         if adopted.is_empty() { attend(&owner) } else { Plan { actions: adopted, wake_at: None } }
     }
 
-    /// Orphans that an owner takes while it is new, and its earlier templates.
+    /// Adopts the matching pods and revisions for a new owner.
     fn adopted(&self, view: &dyn View, owner: &Value) -> Vec<Action> {
         let selector = selector(owner);
         let pod = |pod: &Object| is_active(pod) && (self.fits)(owner, pod) && selector.matches(&labels(pod));
@@ -96,7 +96,7 @@ impl Claim {
         actions
     }
 
-    /// An owner adopts an orphan that it selects.
+    /// Lets an owner whose selector matches adopt the orphan.
     fn take_in(&self, view: &dyn View, namespace: &str, pod: &str) -> Vec<Action> {
         let orphan = view.get(&POD, namespace, pod).filter(|pod| is_orphan(pod));
         let Some(pod) = orphan else { return Vec::new() };
@@ -108,7 +108,7 @@ impl Claim {
         selector(owner).matches(&labels(pod)) && (self.fits)(owner, pod)
     }
 
-    /// What an owner has.
+    /// Returns the owner's pods.
     pub(crate) fn pods(&self, view: &dyn View, owner: &Value) -> Claimed {
         let going = meta::is_being_deleted(owner);
         let selected = |pod: &Object| going || self.selects(owner, pod);
@@ -117,13 +117,13 @@ impl Claim {
     }
 }
 
-/// Whether its controller has not looked at it yet.
+/// Returns whether the owner has not been reconciled yet.
 fn is_new(owner: &Value) -> bool {
     count(owner, "/status/observedGeneration") == 0
 }
 
-/// Adopts what nobody controls and `mine` takes, where the owner is new. It comes before all else: a status that is written
-/// says that orphans were looked for, also where another's write was faster than an adoption.
+/// Adopts the orphans that `mine` accepts, if the owner is new. This must finish first, because a status write marks
+/// the scan as done even if an adoption lost a race.
 pub(crate) fn adopt_all(
     view: &dyn View,
     kind: &'static Kind,

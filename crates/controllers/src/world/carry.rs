@@ -1,5 +1,4 @@
-//! Carries out plans in a [`World`] as the API would, as far as controllers of workloads can tell. Main function:
-//! [`World::carry_out`].
+//! Applies plans to a [`World`], simulating as much of the API server as the workload controllers need.
 
 use api::{
     kinds::{Ctx, Kind, pod::POD},
@@ -11,7 +10,7 @@ use super::{World, complete, each, prefix, tell};
 use crate::{Action, Controller, Key, Patch, Plan, Target};
 
 impl World {
-    /// Runs a controller over a key and carries out what it wants; tells what that was.
+    /// Reconciles a key, applies the plan and returns its description.
     pub(crate) fn step(&mut self, controller: &Controller, key: &Key) -> Vec<String> {
         let Plan { actions, .. } = self.plan(controller, key);
         let actions = each(actions);
@@ -20,14 +19,14 @@ impl World {
         told
     }
 
-    /// Does what the API would do.
+    /// Applies one action as the API server would.
     pub(crate) fn carry_out(&mut self, action: Action) {
         match action {
             Action::Create { kind, namespace, object } => self.create(kind, &namespace, object),
             Action::Update { kind, part: "", object } => self.update(kind, &object),
             Action::Update { kind, part, object } => self.update_status(kind, part, &object),
             Action::Patch { target, part, patch: Patch::Merge(change), .. } => self.merge(&target, part, &change),
-            Action::Patch { .. } => panic!("no JSON patches here"),
+            Action::Patch { .. } => panic!("JSON patches are not supported"),
             Action::Delete { target, .. } | Action::ForceDelete { target, .. } => {
                 self.objects.remove(&(prefix(target.kind), target.namespace, target.name));
             }
@@ -43,10 +42,10 @@ impl World {
         meta::set_creation_timestamp(&mut object, meta::time(self.now));
         let object = complete(kind, namespace, &name, object);
         let before = self.objects.insert((prefix(kind), namespace.to_owned(), name.clone()), object.into());
-        assert!(before.is_none(), "{} {name} is there already", kind.plural);
+        assert!(before.is_none(), "{} {name} already exists", kind.plural);
     }
 
-    /// One that is to go does so with its last finalizer.
+    /// Updates an object. A terminating object is removed with its last finalizer.
     fn update(&mut self, kind: &'static Kind, object: &Value) {
         if meta::is_being_deleted(object) && meta::finalizers(object).next().is_none() {
             let place = (prefix(kind), meta::namespace(object).to_owned(), meta::name(object).to_owned());
@@ -70,19 +69,19 @@ impl World {
         let prepare = target.kind.subresource(part).map_or(whole, |part| part.prepare_update);
         self.change(target.kind, &target.namespace, &target.name, |stored| {
             let old = stored.clone();
-            patch::merge(stored, change.to_string().as_bytes()).expect("a sound patch");
+            patch::merge(stored, change.to_string().as_bytes()).expect("a valid patch");
             prepare(stored, &old);
         });
     }
 
-    /// Changes an object that is there.
+    /// Modifies an existing object.
     pub(crate) fn change(&mut self, kind: &'static Kind, namespace: &str, name: &str, change: impl FnOnce(&mut Value)) {
         let mut object = Value::clone(&self.object(kind, namespace, name));
         change(&mut object);
         self.objects.insert((prefix(kind), namespace.to_owned(), name.to_owned()), object.into());
     }
 
-    /// Every pod that is not ready becomes so, now.
+    /// Binds every pod without conditions and marks it ready.
     pub(crate) fn run_pods(&mut self) {
         let pods: Vec<(String, String)> = self
             .objects

@@ -1,4 +1,4 @@
-//! Journals: what goes on, what ends, and what a crash leaves.
+//! Journal tests: continuing and ending series, and crash recovery.
 
 use api::matcher::{Matcher, Operator};
 use proptest::prelude::*;
@@ -10,7 +10,7 @@ fn labels(name: &str, of: &str) -> Labels {
     vec![("__name__".into(), name.into()), ("of".into(), of.into())]
 }
 
-/// Something with `a`, and with `b` where it has one.
+/// Returns an update with the metric `a`, and optionally `b`.
 fn told(subject: &str, a: f64, b: Option<f64>) -> Told {
     let b = b.map(|b| (labels("b", subject), b));
     Told { subject: subject.into(), figures: [(labels("a", subject), a)].into_iter().chain(b).collect() }
@@ -20,7 +20,7 @@ fn gone(subject: &str) -> Told {
     Told { subject: subject.into(), figures: Vec::new() }
 }
 
-/// What is told of `x` and `y`: changes at 10, 30 and 40, and everything anew at 50.
+/// Updates of `x` and `y` at 10, 30 and 40, and a full snapshot at 50.
 fn sample() -> Vec<u8> {
     [
         frame(10, true, &[told("x", 1.0, None)]),
@@ -34,7 +34,7 @@ fn sample() -> Vec<u8> {
 
 fn choice(name: &str) -> Choice {
     let matcher = Matcher { label: "__name__".into(), operator: Operator::Matches, value: name.into() };
-    Choice::new(&Question { any_of: vec![vec![matcher]], ..Question::default() }).expect("a choice")
+    Choice::new(&Question { any_of: vec![vec![matcher]], ..Question::default() }).expect("a valid query")
 }
 
 fn found(bytes: &[u8], ticks: &[i64], name: &str) -> Vec<String> {
@@ -43,20 +43,20 @@ fn found(bytes: &[u8], ticks: &[i64], name: &str) -> Vec<String> {
 }
 
 #[test]
-fn figures_go_on_until_something_else_is_told() {
+fn series_continue_until_updated() {
     let check = |ticks: &[i64], name: &str, expect: &[&str]| assert_eq!(found(&sample(), ticks, name), expect);
     let all = [10, 20, 30, 40, 50, 60];
     check(&all, "a", &["ax 0 [1.0, 1.0, 1.0]", "ay 0 [2.0, 2.0, 3.0, 3.0]", "ay 4 [3.0, 3.0]"]);
     check(&all, "b", &["by 0 [0.5, 0.5]"]);
-    // At other moments than those of the changes, and before anything was told.
+    // Ticks that differ from the change times, including one before the first update.
     check(&[5, 35, 41], "a", &["ax 1 [1.0]", "ay 1 [3.0, 3.0]"]);
     check(&all, "c", &[]);
     check(&[], "a", &[]);
 }
 
 #[test]
-fn half_a_frame_is_written_over() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn partial_frame_is_overwritten() {
+    let folder = tempfile::tempdir().expect("a directory");
     let path = folder.path().join("0.journal");
     std::fs::write(&path, [&sample()[..], &frame(60, true, &[])[..9]].concat()).expect("writes");
     let mut journal = Journal::new(folder.path().to_owned());
@@ -68,17 +68,17 @@ fn half_a_frame_is_written_over() {
 }
 
 #[test]
-fn the_stored_sample_is_read() {
+fn reads_stored_sample() {
     const SAMPLE: &str = include_str!("../../tests/journal.hex");
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).expect("text"), 16).expect("hex");
     let bytes: Vec<u8> = SAMPLE.trim().as_bytes().chunks(2).map(byte).collect();
     let now: String = sample().iter().map(|byte| format!("{byte:02x}")).collect();
-    assert_eq!(found(&bytes, &[10, 20, 30], ".*"), found(&sample(), &[10, 20, 30], ".*"), "one of now: {now}");
+    assert_eq!(found(&bytes, &[10, 20, 30], ".*"), found(&sample(), &[10, 20, 30], ".*"), "a freshly encoded sample: {now}");
 }
 
 proptest! {
     #[test]
-    fn any_bytes_are_read_or_refused(bytes: Vec<u8>) {
+    fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
         let choice = choice(".*");
         let mut fold = Fold { ticks: &[1, 2], choice: &choice, at: 0, count: 0, runs: Vec::new(), is_visible: Vec::new(), open: HashMap::new() };
         let _ = fold.take(&bytes);

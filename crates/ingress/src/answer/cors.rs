@@ -1,7 +1,6 @@
-//! What browsers are told of requests from other origins. Main type: [`Grant`]. Spec:
-//! <https://fetch.spec.whatwg.org/#http-cors-protocol>.
+//! Applies CORS policies. See <https://fetch.spec.whatwg.org/#http-cors-protocol>.
 //!
-//! A wildcard is answered by what was asked for, which browsers take with credentials and without.
+//! For a wildcard, the response echoes the requested value. Browsers accept that both with and without credentials.
 
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
@@ -10,16 +9,16 @@ use routing::source::{Cors, Filter};
 
 use crate::body::{Body, empty};
 
-/// What a filter allows one request.
+/// The CORS decision for one request.
 pub(super) struct Grant {
-    /// The browser only asks whether it may: no backend hears of it.
+    /// Whether the request is a preflight, which is never forwarded.
     is_preflight: bool,
-    /// None for an origin that is not allowed.
+    /// The response headers. Empty if the origin is not allowed.
     headers: HeaderMap,
 }
 
 impl Grant {
-    /// `None` where no filter is about origins.
+    /// Returns `None` if there is no CORS filter.
     pub(super) fn of<B>(filters: &[Filter], request: &Request<B>) -> Option<Self> {
         let cors = filters.iter().find_map(|filter| if let Filter::Cors(cors) = filter { Some(cors) } else { None })?;
         let (asked, origin) = (request.headers(), request.headers().get(header::ORIGIN));
@@ -32,33 +31,33 @@ impl Grant {
         Some(Self { is_preflight, headers })
     }
 
-    /// The answer to a preflight; `None` for other requests.
+    /// Returns the response to a preflight, or `None` for other requests.
     pub(super) fn preflight(&self) -> Option<Response<Body>> {
         let answer = || Response::builder().status(StatusCode::NO_CONTENT).body(empty()).ok();
         self.is_preflight.then(answer).flatten().map(|response| self.apply(response))
     }
 
-    /// The filter alone decides: what the backend allows is taken away.
+    /// Replaces the backend's CORS headers with those from the filter.
     pub(super) fn apply(&self, mut response: Response<Body>) -> Response<Body> {
         let headers = response.headers_mut();
         let theirs = headers.keys().filter(|name| name.as_str().starts_with("access-control-"));
         let theirs: Vec<HeaderName> = theirs.cloned().collect();
         theirs.iter().for_each(|name| _ = headers.remove(name));
         headers.extend(self.headers.clone());
-        // Also without a grant: a cache must not hand that answer to an origin that has one.
+        // Set this for denied origins too, so that a cache does not serve their response to an allowed one.
         headers.append(header::VARY, HeaderValue::from_static("origin"));
         response
     }
 }
 
-/// The fields for an origin that is allowed; `preflight`: those of the request, where it is one.
+/// Returns the headers for an allowed origin. `preflight` holds the request headers of a preflight.
 fn granted(cors: &Cors, origin: &HeaderValue, preflight: Option<&HeaderMap>) -> HeaderMap {
     let joined = |list: &[String]| HeaderValue::from_str(&list.join(", ")).ok().filter(|all| !all.is_empty());
     let allowed = |list: &[String], asked: HeaderName| {
         let asked = preflight?.get(asked).cloned();
         if list.iter().any(|one| one == "*") { asked } else { joined(list) }
     };
-    // Beside credentials a browser would take the wildcard for a name.
+    // With credentials, a browser would treat the wildcard as a literal header name.
     let exposed: Vec<String> = cors.exposed.iter().filter(|one| !cors.credentials || *one != "*").cloned().collect();
     let fields = [
         (header::ACCESS_CONTROL_ALLOW_ORIGIN, Some(origin.clone())),
@@ -71,14 +70,14 @@ fn granted(cors: &Cors, origin: &HeaderValue, preflight: Option<&HeaderMap>) -> 
     fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
 }
 
-/// Whether an origin is of a pattern, whose wildcard covers several labels.
+/// Returns whether an origin matches a pattern. A wildcard matches several labels.
 fn fits(pattern: &str, origin: &str) -> bool {
     let (pattern, origin) = (pattern.to_ascii_lowercase(), origin.to_ascii_lowercase());
     let Some(((scheme, hosts, port), origin)) = parts(&pattern).zip(parts(&origin)) else { return pattern == "*" };
     (scheme, port) == (origin.0, origin.2) && host::fits(&hosts.replacen('*', "**", 1), origin.1)
 }
 
-/// Scheme, host and port.
+/// Splits an origin into scheme, host and port.
 fn parts(origin: &str) -> Option<(&str, &str, u16)> {
     let (scheme, rest) = origin.split_once("://")?;
     let named = rest.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
@@ -91,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_origin_fits_by_scheme_host_and_port() {
+    fn origin_matches_by_scheme_host_and_port() {
         for (pattern, origin, expect) in [
             ("*", "null", true),
             ("https://a.test", "null", false),

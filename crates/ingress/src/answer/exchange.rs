@@ -1,7 +1,7 @@
-//! A request and the endpoints that may answer it. Main type: [`Sent`].
+//! Sends a request to a backend's endpoints, with failover.
 //!
-//! What was not sent is sent to another endpoint. What was sent and not answered is asked again only where asking twice changes nothing
-//! (RFC 9110, section 9.2.2) and there is no body that is gone.
+//! A request that was not sent is tried on another endpoint. One that was sent but got no response is retried only if
+//! it is idempotent (RFC 9110, section 9.2.2) and has no body.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,34 +18,34 @@ use crate::State;
 use crate::body::{self, Body, Error, TooLarge};
 use crate::pool::{Endpoint, Failure};
 
-/// Endpoints that are asked for one request.
+/// Maximum endpoints tried per request.
 const TRIES: usize = 4;
 
-/// How long a backend may take until its answer begins, unless the rule says: as nginx.
+/// The default timeout for a backend's response headers, as in nginx.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(super) const TOO_LARGE: Refusal = Refusal(StatusCode::PAYLOAD_TOO_LARGE, "the request is too large");
 const NOBODY: Refusal = Refusal(StatusCode::SERVICE_UNAVAILABLE, "no backend is ready");
-const BROKEN: Refusal = Refusal(StatusCode::BAD_GATEWAY, "the backend did not answer");
+const BROKEN: Refusal = Refusal(StatusCode::BAD_GATEWAY, "the backend did not respond");
 
-/// Methods that may be asked again (RFC 9110, section 9.2.2).
+/// The idempotent methods (RFC 9110, section 9.2.2).
 pub(super) const IDEMPOTENT: [Method; 6] =
     [Method::GET, Method::HEAD, Method::OPTIONS, Method::TRACE, Method::PUT, Method::DELETE];
 
-/// A request on its way.
+/// A request that is ready to be forwarded.
 pub(super) struct Sent {
     pub(super) head: Parts,
     pub(super) body: Body,
-    /// The host to name.
+    /// The host to send.
     pub(super) host: HeaderValue,
-    /// Whether the client takes trailers.
+    /// Whether the client accepts trailers.
     pub(super) trailers: bool,
-    /// What the client wants to speak instead.
+    /// The protocol that the client wants to upgrade to.
     pub(super) upgrade: Option<HeaderValue>,
 }
 
 impl Asking<'_> {
-    /// Asks one endpoint after the other.
+    /// Tries the backend's endpoints one after another.
     pub(super) async fn exchange(&self, backend: &Backend, sent: Sent) -> Result<Response<Incoming>, Refusal> {
         let Sent { mut head, body, host, trailers, upgrade } = sent;
         let speaks = self.state.upstreams.load().get(&backend.service, &backend.port).and_then(|known| known.speaks);
@@ -59,7 +59,7 @@ impl Asking<'_> {
         let mut request = Request::from_parts(head, body);
         let (mut tried, mut last) = (Vec::new(), NOBODY);
         while tried.len() < TRIES {
-            // Anew for each: endpoints may have changed meanwhile.
+            // Reload for each attempt, because the endpoints may have changed.
             let upstreams = self.state.upstreams.load_full();
             let chosen = upstreams.get(&backend.service, &backend.port).and_then(|known| known.choose(&tried));
             let Some((endpoint, others)) = chosen else { break };
@@ -67,10 +67,11 @@ impl Asking<'_> {
             let answered = self.ask_one(&endpoint, request, speaks, others).await;
             let (answer, unsent) = match answered {
                 Ok(response) => return Ok(response),
-                // It would hardly be quicker elsewhere, and all of them would be asked at once.
+                // Do not fail over. Another endpoint is unlikely to be faster, and all of them would end up working on
+                // the request.
                 Err(Unanswered::Late) => return Err(LATE),
                 Err(Unanswered::Failed(failure)) => {
-                    debug!(error = %failure.error, ?endpoint, "not answered");
+                    debug!(error = %failure.error, ?endpoint, "backend request failed");
                     (refusal(&failure.error), failure.unsent)
                 }
             };
@@ -97,7 +98,7 @@ impl Asking<'_> {
         let answered = tokio::select! {
             sent = sent => sent,
             () = endpoint.lost.cancelled() => {
-                let error = "its machine is gone".into();
+                let error = "the endpoint's node is unreachable".into();
                 return Err(Unanswered::Failed(Box::new(Failure { error, unsent: None })));
             }
         };
@@ -114,7 +115,7 @@ impl Asking<'_> {
     }
 }
 
-/// Sends a copy of a request, whose answer nobody hears. Where too many are under way it is left out.
+/// Sends a copy of a request and ignores the response. Skips it if too many are in flight.
 pub(super) fn copy(state: &Arc<State>, backend: &Backend, mut head: Parts, body: Body, host: &HeaderValue) {
     let Ok(place) = state.copies.clone().try_acquire_owned() else { return };
     let upstreams = state.upstreams.load();
@@ -126,7 +127,7 @@ pub(super) fn copy(state: &Arc<State>, backend: &Backend, mut head: Parts, body:
     tokio::spawn(async move {
         let sent = timeout(PATIENCE, endpoint.send(Request::from_parts(head, body), speaks, others));
         if !matches!(sent.await, Ok(Ok(_))) {
-            debug!(?endpoint, "a copy was not answered");
+            debug!(?endpoint, "mirrored request failed");
         }
         drop(place);
     });
@@ -137,7 +138,7 @@ enum Unanswered {
     Failed(Box<Failure>),
 }
 
-/// What the client is told of an error.
+/// Maps a backend error to the response for the client.
 pub(super) fn refusal(error: &Error) -> Refusal {
     let causes = std::iter::successors(Some(&**error as &(dyn std::error::Error + 'static)), |error| error.source());
     for cause in causes {

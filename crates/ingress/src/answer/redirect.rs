@@ -1,4 +1,4 @@
-//! Where clients are sent, and what backends are asked for instead. Spec:
+//! Builds redirects and rewrites paths. See
 //! <https://gateway-api.sigs.k8s.io/reference/spec/#httprequestredirectfilter>.
 
 use http::header::{self, HeaderValue};
@@ -10,18 +10,18 @@ use routing::source::{PathChange, Redirect};
 use super::Client;
 use crate::body::{Body, empty};
 
-/// The same by TLS. 308 keeps the method.
+/// Redirects to the same URL over HTTPS. Status 308 preserves the method.
 pub(super) fn to_https(host: &str, uri: &Uri) -> Response<Body> {
     let path = uri.path_and_query().map_or("/", PathAndQuery::as_str);
     sent(StatusCode::PERMANENT_REDIRECT, &format!("https://{}{path}", written(host)))
 }
 
-/// As a filter says.
+/// Builds the redirect that a filter specifies.
 pub(super) fn answer(to: &Redirect, client: &Client, host: &str, uri: &Uri, found: &Found) -> Response<Body> {
     let own = if client.secure { "https" } else { "http" };
     let scheme = to.scheme.as_deref().unwrap_or(own);
     let usual = if scheme == "https" { 443 } else { 80 };
-    // Another scheme has its usual port unless one is named; else the client stays at its port.
+    // Without an explicit port, a new scheme uses its default port. Otherwise the client's port is kept.
     let port = to.port.unwrap_or(if to.scheme.is_some() { usual } else { client.port });
     let port = if port == usual { String::new() } else { format!(":{port}") };
     let changed = to.path.as_ref().and_then(|change| changed(change, uri, found));
@@ -31,7 +31,7 @@ pub(super) fn answer(to: &Redirect, client: &Client, host: &str, uri: &Uri, foun
     sent(status, &format!("{scheme}://{}{port}{path}", written(host)))
 }
 
-/// With brackets where it is an IPv6 address.
+/// Adds brackets to an IPv6 address.
 fn written(host: &str) -> String {
     if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
 }
@@ -45,7 +45,7 @@ fn sent(status: StatusCode, location: &str) -> Response<Body> {
     response
 }
 
-/// The path and query after a change; `None` where that is none.
+/// Applies a path change to a URI. Returns `None` if the result is invalid.
 pub(super) fn changed(change: &PathChange, uri: &Uri, found: &Found) -> Option<Uri> {
     let (path, more) = match change {
         PathChange::Full(path) => (path.clone(), None),
@@ -64,7 +64,7 @@ pub(super) fn changed(change: &PathChange, uri: &Uri, found: &Found) -> Option<U
     format!("{slash}{path}{mark}{}", query.join("&")).parse().ok()
 }
 
-/// `$1` and so on are replaced; what was not caught is empty.
+/// Expands `$1` and so on. A missing capture expands to nothing.
 fn filled(target: &str, captures: &[String]) -> String {
     let (mut text, mut rest) = (String::new(), target);
     while let Some((before, after)) = rest.split_once('$') {
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_change_and_queries_stay() {
+    fn path_changes_preserve_query() {
         let check = |change: PathChange, expect: &str| {
             let captures = ["/app/a b", "/", "a b"].map(str::to_owned).to_vec();
             let found = Found { rule: Arc::default(), rest: "/a b".into(), captures };

@@ -1,7 +1,6 @@
-//! Requests that are asked again because their rule says so. Main function: [`Asking::retrying`]. Spec:
-//! <https://gateway-api.sigs.k8s.io/geps/gep-1731/>.
+//! Retries requests according to their rule's retry policy. See <https://gateway-api.sigs.k8s.io/geps/gep-1731/>.
 //!
-//! A body is kept for that where it is small and its length is told; other requests are asked once.
+//! A body is buffered for retries if it is small and has a known length. Other requests are sent only once.
 
 use std::time::Duration;
 
@@ -16,16 +15,16 @@ use super::exchange::{IDEMPOTENT, Sent, refusal};
 use super::{Asking, Refusal};
 use crate::body::text;
 
-/// Most times that a request is asked again, whatever its rule says: a backend that fails is not helped by more.
+/// Upper bound on a rule's retries. More would not help a failing backend.
 const ATTEMPTS_MAX: u64 = 10;
 
-/// Largest body that is kept, in bytes: as much as a head may take.
+/// Maximum buffered body size in bytes, the same as the header size limit.
 const KEPT_BYTES: u64 = 64 << 10;
 
 type Answered = Result<Response<Incoming>, Refusal>;
 
 impl Asking<'_> {
-    /// The first answer that is not to be asked for again, or the last.
+    /// Returns the first response that needs no retry, or the last one.
     pub(super) async fn retrying(&self, backend: &Backend, sent: Sent) -> Answered {
         let is_small = sent.body.size_hint().exact().is_some_and(|length| length <= KEPT_BYTES);
         let Some(retry) = self.found.rule.retry.as_ref().filter(|_| is_small) else {
@@ -45,7 +44,8 @@ impl Asking<'_> {
     }
 }
 
-/// What got no answer may have been carried out: it is asked again where that does no harm, or the rule names the status.
+/// A request without a response may have been processed. It is retried only if it is idempotent or the rule lists the
+/// status.
 fn is_retried(retry: &Retry, method: &Method, answered: &Answered) -> bool {
     match answered {
         Ok(response) => retry.codes.contains(&response.status().as_u16()),

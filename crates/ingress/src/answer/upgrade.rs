@@ -1,4 +1,4 @@
-//! Connections that go on in another protocol, such as WebSocket (RFC 9110, section 7.8). Main functions: [`wanted`] and [`relay`].
+//! Handles protocol upgrades such as WebSocket (RFC 9110, section 7.8).
 
 use http::header::{self, HeaderValue};
 use http::{Request, Response, Version};
@@ -11,19 +11,19 @@ use tracing::debug;
 use super::{Client, Refusal};
 use crate::body::{Body, empty};
 
-/// What a client wants to speak instead, and its side of the connection then.
+/// Returns the protocol that the client requests, and its side of the upgraded connection.
 pub(super) fn wanted(request: &mut Request<Incoming>) -> Option<(HeaderValue, OnUpgrade)> {
     let protocol = request.headers().get(header::UPGRADE).filter(|_| request.version() == Version::HTTP_11)?.clone();
     let mut named = request.headers().get_all(header::CONNECTION).iter().filter_map(|value| value.to_str().ok());
     let asked = named.any(|value| value.split(',').any(|one| one.trim().eq_ignore_ascii_case("upgrade")));
-    // HTTP/2 in the clear by upgrade is given up (RFC 9113, section 3.1): answered in HTTP/1.1.
+    // The h2c upgrade is deprecated (RFC 9113, section 3.1), so respond with HTTP/1.1.
     (asked && !protocol.as_bytes().eq_ignore_ascii_case(b"h2c")).then(|| (protocol, hyper::upgrade::on(request)))
 }
 
-/// Passes bytes on both ways once both sides agree; the client keeps its place meanwhile.
+/// Relays bytes in both directions after the upgrade. The client keeps its connection permit meanwhile.
 pub(super) fn relay(mut response: Response<Incoming>, side: Option<OnUpgrade>, client: Client) -> Response<Body> {
     let Some(side) = side else {
-        return Refusal(http::StatusCode::BAD_GATEWAY, "the backend changed its protocol unasked").into();
+        return Refusal(http::StatusCode::BAD_GATEWAY, "the backend switched protocols unexpectedly").into();
     };
     let backend = hyper::upgrade::on(&mut response);
     tokio::spawn(async move {
@@ -32,7 +32,7 @@ pub(super) fn relay(mut response: Response<Incoming>, side: Option<OnUpgrade>, c
             Err(error) => Err(std::io::Error::other(error)),
         };
         if let Err(error) = ended {
-            debug!(%error, client = %client.address, "an upgraded connection broke");
+            debug!(%error, client = %client.address, "upgraded connection failed");
         }
     });
     response.map(|_| empty())

@@ -1,5 +1,5 @@
-//! TLS to backends that want it, whatever certificate they show: as ingress-nginx does for `backend-protocol: HTTPS`. Pods' certificates
-//! are mostly their own, and the path to them is the cluster's.
+//! TLS to backends without certificate verification, as ingress-nginx does for `backend-protocol: HTTPS`. Pod
+//! certificates are usually self-signed, and the traffic stays inside the cluster.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
@@ -12,7 +12,7 @@ use tokio_rustls::client::TlsStream;
 
 use crate::body::Error;
 
-/// Shakes hands with a backend.
+/// Performs the TLS handshake with a backend.
 pub(super) async fn connect(address: SocketAddr, stream: TcpStream) -> Result<TlsStream<TcpStream>, Error> {
     connect_to(ServerName::IpAddress(address.ip().into()), stream).await
 }

@@ -1,4 +1,4 @@
-//! Routes of the Gateway API, from their JSON to requests that arrive: gRPC, copies, and TLS that ends at the backend.
+//! Tests Gateway API routes from their JSON to the backend: gRPC, mirroring and TLS passthrough.
 
 use routing::gateway::{CONTROLLER, Judge, Key, World};
 use serde_json::{Value, json};
@@ -21,7 +21,7 @@ impl World for Objects {
     }
 }
 
-/// A proxy that serves one Gateway with these listeners, and a route to it of this kind.
+/// Starts a proxy that serves one Gateway with these listeners and one route of this kind.
 async fn serve(listeners: Value, kind: &str, spec: Value, places: &[(&'static str, &[SocketAddr])]) -> Proxy {
     let object = |kind: &str, name: &str, spec: Value| {
         let namespace = if kind == "GatewayClass" { "" } else { "d" };
@@ -50,7 +50,7 @@ async fn serve(listeners: Value, kind: &str, spec: Value, places: &[(&'static st
     proxy
 }
 
-/// A backend that tells of each request: its line, a header, its body.
+/// Starts a backend that reports each request's line, one header and body.
 async fn recorder() -> (SocketAddr, mpsc::Receiver<String>) {
     let (listener, (told, requests)) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), mpsc::channel(8));
     let address = listener.local_addr().unwrap();
@@ -74,7 +74,7 @@ async fn recorder() -> (SocketAddr, mpsc::Receiver<String>) {
 }
 
 #[tokio::test]
-async fn a_grpc_route_leads_by_method_and_header() {
+async fn grpc_route_matches_method_and_header() {
     let (one, two, port) = (start("one").await, start("two").await, free().await);
     let method = |method: &str| json!({ "method": { "service": "shop.Cart", "method": method } });
     let rule = |matches: Value, to: &str| json!({ "matches": [matches], "backendRefs": [{ "name": to, "port": 80 }] });
@@ -90,10 +90,10 @@ async fn a_grpc_route_leads_by_method_and_header() {
         ("/shop.Cart/Add", "one", Some("one")),
         ("/shop.Cart/Drop", "one", Some("two")),
         ("/other.Thing/Do", "two", Some("two")),
-        // Clients take a 404 for "unimplemented".
+        // gRPC clients treat 404 as "unimplemented".
         ("/other.Thing/Do", "one", None),
     ] {
-        // A frame of one message (https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md).
+        // One gRPC message frame (<https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>).
         let message = Full::new(Bytes::from_static(b"\0\0\0\0\x02hi"));
         let request = Request::post(format!("http://a.test{path}")).header("content-type", "application/grpc");
         let request = request.header("te", "trailers").header("version", version).body(message).unwrap();
@@ -107,7 +107,7 @@ async fn a_grpc_route_leads_by_method_and_header() {
 }
 
 #[tokio::test]
-async fn a_mirror_gets_a_copy_and_a_backend_may_send_elsewhere() {
+async fn mirror_gets_copy_and_backend_filter_redirects() {
     let (web, port) = (start("web").await, free().await);
     let ((copy, mut copies), (other, mut others)) = (recorder().await, recorder().await);
     let mirror =
@@ -134,7 +134,7 @@ async fn a_mirror_gets_a_copy_and_a_backend_may_send_elsewhere() {
     assert!(copies.try_recv().is_err(), "the other rule has no mirror");
 }
 
-/// A backend with TLS of its own, which says its name and closes.
+/// Starts a TLS backend that sends its name and closes.
 async fn secure(name: &'static str) -> (SocketAddr, rustls_pki_types::CertificateDer<'static>) {
     let made = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
     let key = rustls_pki_types::PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
@@ -154,7 +154,7 @@ async fn secure(name: &'static str) -> (SocketAddr, rustls_pki_types::Certificat
 }
 
 #[tokio::test]
-async fn tls_passes_to_the_backend_of_its_host_beside_what_ends_here() {
+async fn passthrough_and_termination_share_a_port() {
     let ((address, shown), port) = (secure("a.pass.test").await, free().await);
     let listeners = json!([
         { "name": "passes", "port": port, "protocol": "TLS", "hostname": "*.pass.test", "tls": { "mode": "Passthrough" } },
@@ -173,16 +173,16 @@ async fn tls_passes_to_the_backend_of_its_host_beside_what_ends_here() {
     stream.read_to_string(&mut said).await.unwrap();
     assert_eq!((said.as_str(), certificate == shown), ("a.pass.test", true));
     let (mut stream, certificate) = connect("b.test").await;
-    assert_ne!(certificate, shown, "it ends here");
+    assert_ne!(certificate, shown, "TLS is terminated by the proxy");
     stream.write_all(b"GET / HTTP/1.1\r\nhost: b.test\r\nconnection: close\r\n\r\n").await.unwrap();
     let mut answer = String::new();
-    // Some servers end without a farewell.
+    // Some servers close without a TLS close_notify.
     let _ = stream.read_to_string(&mut answer).await;
     assert!(answer.starts_with("HTTP/1.1 404"), "{answer}");
 }
 
 #[tokio::test]
-async fn a_port_that_only_passes_tls_on_closes_for_other_hosts() {
+async fn passthrough_only_port_closes_for_other_hosts() {
     let ((address, _), port) = (secure("a.test").await, free().await);
     let listeners = json!([{ "name": "a", "port": port, "protocol": "TLS", "tls": { "mode": "Passthrough" } }]);
     let spec = json!({ "hostnames": ["a.test"], "rules": [{ "backendRefs": [{ "name": "own", "port": 80 }] }] });

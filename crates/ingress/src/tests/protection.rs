@@ -1,10 +1,10 @@
-//! Protected paths of Ingresses, from the objects to the proxy's response.
+//! Tests protected Ingress paths, from the objects to the proxy's response.
 
 use serde_json::{Value, json};
 
 use super::*;
 
-/// The source of an Ingress for `a.test`, at another port.
+/// Builds the source of an Ingress for `a.test` on a custom port.
 fn source(annotations: &Value, path: &str, service: &str, port: u16) -> Source {
     let backend = json!({ "service": { "name": service, "port": { "number": 80 } } });
     let paths = json!([{ "path": path, "pathType": "ImplementationSpecific", "backend": backend }]);

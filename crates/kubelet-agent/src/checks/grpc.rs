@@ -1,5 +1,6 @@
-//! gRPC probes: one call of `grpc.health.v1.Health/Check`, its two messages written and read by hand.
-//! Spec: <https://github.com/grpc/grpc/blob/master/doc/health-checking.md>.
+//! gRPC probes: one call to `grpc.health.v1.Health/Check`, with hand-encoded messages.
+//!
+//! See <https://github.com/grpc/grpc/blob/master/doc/health-checking.md>.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ const SERVING: u64 = 1;
 /// Names of the serving states, by number.
 const STATES: [&str; 4] = ["UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN"];
 
-/// The pause after a connection that failed; that of gRPC's clients.
+/// The reconnect delay, as in gRPC clients.
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// `UNIMPLEMENTED` of gRPC's status codes.
@@ -38,7 +39,7 @@ pub(super) async fn probe(host: &str, port: u16, service: &str, limit: Duration)
     timeout_at(end, check(stream, &address, service)).await.unwrap_or_else(late)
 }
 
-/// A connection, once there is one: gRPC tries again by itself.
+/// Connects, retrying indefinitely as gRPC clients do.
 async fn connect(address: &str) -> TcpStream {
     loop {
         match TcpStream::connect(address).await {
@@ -67,7 +68,7 @@ async fn check(stream: TcpStream, address: &str, service: &str) -> Answer {
     }
 }
 
-/// The gRPC status, and the answer's message.
+/// Calls `Check` and returns the gRPC status and the response body.
 async fn ask(stream: TcpStream, address: &str, service: &str) -> Result<(Option<String>, Bytes), String> {
     let (mut sender, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream))
         .await
@@ -91,7 +92,7 @@ async fn ask(stream: TcpStream, address: &str, service: &str) -> Result<(Option<
     Ok((early.or(late), body.to_bytes()))
 }
 
-/// A `HealthCheckRequest` (field 1: the service) behind gRPC's prefix: not compressed, and its length.
+/// Encodes a `HealthCheckRequest` (field 1 is the service) in an uncompressed, length-prefixed gRPC frame.
 fn message(service: &str) -> Vec<u8> {
     let mut request = Vec::new();
     if !service.is_empty() {
@@ -110,7 +111,7 @@ fn message(service: &str) -> Vec<u8> {
     message
 }
 
-/// Field 1 of a `HealthCheckResponse`; absent is 0.
+/// Decodes field 1 of a `HealthCheckResponse`, which defaults to 0.
 fn serving(body: &[u8]) -> u64 {
     match body.get(5..) {
         Some([0x08, state, ..]) => u64::from(*state),
@@ -123,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_as_the_protocol_says() {
+    fn encodes_and_decodes_health_messages() {
         assert_eq!(message(""), [0, 0, 0, 0, 0]);
         assert_eq!(message("a"), [0, 0, 0, 0, 3, 0x0a, 1, b'a']);
         assert_eq!((serving(&[0, 0, 0, 0, 2, 0x08, 1]), serving(&[0, 0, 0, 0, 0])), (SERVING, 0));

@@ -1,4 +1,4 @@
-//! HTTP probes and hooks: one GET, over TLS without looking at the certificate where asked for.
+//! HTTP probes and hooks: one GET request, optionally over TLS without certificate verification.
 
 use std::net::IpAddr;
 use std::pin::pin;
@@ -15,16 +15,16 @@ use tokio::time::timeout;
 
 use super::{OUTPUT_MAX, dial_error, join};
 
-/// Hops of redirects within the pod's own host, as Go's client allows.
+/// Maximum number of same-host redirects, as in Go's client.
 const REDIRECTS_MAX: usize = 10;
 
-/// What a probe's request says it is, unless the spec says otherwise.
+/// The default `User-Agent` of probes.
 const AGENT: &str = "kube-probe/1.36";
 
-/// What a hook's request says it is, unless the spec says otherwise.
+/// The default `User-Agent` of hooks.
 const HOOK_AGENT: &str = "kube-lifecycle/1.36";
 
-/// One question.
+/// The target and headers of a GET request.
 #[derive(Clone, Debug)]
 struct Ask {
     tls: bool,
@@ -51,7 +51,7 @@ impl Ask {
     }
 }
 
-/// What came back.
+/// The final response after redirects.
 enum Told {
     Status(u16, String),
     Elsewhere,
@@ -59,7 +59,7 @@ enum Told {
 
 /// Runs a probe.
 pub(super) async fn probe(check: &Check, limit: Duration) -> Answer {
-    let Some(ask) = Ask::of(check) else { return Answer::Error("no HTTP probe".to_owned()) };
+    let Some(ask) = Ask::of(check) else { return Answer::Error("not an HTTP probe".to_owned()) };
     let url = ask.url();
     match timeout(limit, follow(ask, AGENT)).await {
         Ok(Ok(Told::Status(200..400, _))) => Answer::Success,
@@ -75,7 +75,7 @@ pub(super) async fn probe(check: &Check, limit: Duration) -> Answer {
 
 /// Runs a hook.
 pub(super) async fn hook(check: &Check) -> Result<(), String> {
-    let ask = Ask::of(check).ok_or("no HTTP hook")?;
+    let ask = Ask::of(check).ok_or("not an HTTP hook")?;
     let url = ask.url();
     match follow(ask, HOOK_AGENT).await {
         Ok(Told::Status(400.., body)) => Err(format!("HTTP hook failed: {body}")),
@@ -84,7 +84,7 @@ pub(super) async fn hook(check: &Check) -> Result<(), String> {
     }
 }
 
-/// Asks, and follows redirects that stay on the host.
+/// Sends the request and follows redirects to the same host.
 async fn follow(mut ask: Ask, agent: &str) -> Result<Told, String> {
     for _ in 0..=REDIRECTS_MAX {
         let response = get(&ask, agent).await?;
@@ -99,7 +99,7 @@ async fn follow(mut ask: Ask, agent: &str) -> Result<Told, String> {
     Err(format!("stopped after {REDIRECTS_MAX} redirects"))
 }
 
-/// The next question, if it goes to the same host.
+/// Returns the redirected request, or `None` if it goes to another host.
 fn redirect(ask: &Ask, to: &str) -> Option<Ask> {
     let uri: Uri = to.parse().ok()?;
     let path = uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
@@ -147,7 +147,7 @@ fn request(ask: &Ask, agent: &str) -> Result<Request<Empty<Bytes>>, String> {
     request.header(header::CONNECTION, "close").body(Empty::new()).map_err(|error| error.to_string())
 }
 
-/// The answer with the beginning of its body.
+/// Sends a request and returns the response with a size-limited body.
 async fn send<S>(stream: TokioIo<S>, request: Request<Empty<Bytes>>) -> Result<Response<String>, String>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
@@ -166,7 +166,7 @@ where
     let mut exchange = pin!(exchange);
     tokio::select! {
         answer = &mut exchange => answer,
-        // It has ended; what it brought is still to be read.
+        // The connection has closed, but the response is still buffered.
         _ = connection => exchange.await,
     }
 }

@@ -1,4 +1,4 @@
-//! Probes and hooks against servers on loopback and a runtime in memory.
+//! Tests of probes and hooks against loopback servers and an in-memory runtime.
 
 use runtime::{ContainerSpec, ImageConfig, MemoryRuntime, PodRef, Program, SandboxSpec};
 use tokio::io::AsyncWriteExt;
@@ -8,7 +8,7 @@ use super::*;
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// A server that answers every connection with these bytes.
+/// Starts a server that sends `response` on every connection.
 async fn server(answer: &'static str) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -27,7 +27,7 @@ fn get(port: u16) -> Check {
 }
 
 #[tokio::test]
-async fn http_probes_judge_by_the_status() {
+async fn http_probe_result_follows_status_code() {
     let runtime = MemoryRuntime::default();
     let checks = Checks { runtime: &runtime, container: ContainerId::default() };
     let check = async |answer: &'static str, expect: Answer| {
@@ -48,7 +48,7 @@ async fn http_probes_judge_by_the_status() {
 }
 
 #[tokio::test]
-async fn refused_connections_are_told_in_upstreams_words() {
+async fn refused_connection_error_matches_upstream() {
     let runtime = MemoryRuntime::default();
     let checks = Checks { runtime: &runtime, container: ContainerId::default() };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -62,7 +62,7 @@ async fn refused_connections_are_told_in_upstreams_words() {
 }
 
 #[tokio::test]
-async fn commands_are_judged_by_their_exit() {
+async fn exec_result_follows_exit_code() {
     let runtime = MemoryRuntime::default();
     runtime.add_image("busybox", ImageConfig { command: vec!["sh".into()], ..ImageConfig::default() });
     let pod = PodRef { uid: "u".into(), ..PodRef::default() };
@@ -80,7 +80,7 @@ async fn commands_are_judged_by_their_exit() {
 }
 
 #[test]
-fn durations_are_printed_as_go_does() {
+fn formats_durations_like_go() {
     let check = |ms: u64, expect: &str| assert_eq!(go(Duration::from_millis(ms)), expect);
     check(500, "500ms");
     check(1_000, "1s");

@@ -1,5 +1,6 @@
-//! A driver of devices that has registered. Main type: [`Driver`].
-//! Spec: <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/dra/v1/api.proto>.
+//! The gRPC client of a registered DRA driver.
+//!
+//! See <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/dra/v1/api.proto>.
 
 use api::meta;
 use serde_json::Value;
@@ -9,7 +10,7 @@ use super::{Device, Record};
 use crate::grpc::client::{Socket, refusal};
 use crate::plugins::wire::Info;
 
-/// Versions of the interface, the best first: what drivers call each, and its two methods.
+/// The supported API versions in order of preference, each with its service name and two methods.
 const VERSIONS: &[(&str, [&str; 2])] = &[
     (
         "v1.DRAPlugin",
@@ -27,31 +28,31 @@ const VERSIONS: &[(&str, [&str; 2])] = &[
     ),
 ];
 
-/// See the file's head.
+/// A registered DRA driver.
 #[derive(Clone, Debug)]
 pub(super) struct Driver {
     socket: Socket,
-    /// Where it said that it listens.
+    /// The endpoint that the driver advertised.
     pub(super) endpoint: String,
     methods: &'static [&'static str; 2],
 }
 
 impl Driver {
-    /// Listens at a socket, and speaks a version that is known here.
+    /// Creates a client. Fails if the driver supports no known API version.
     pub(super) fn of(socket: Socket, info: &Info) -> Result<Self, String> {
         let versions = &info.versions;
         let spoken = VERSIONS.iter().find(|(name, _)| versions.iter().any(|version| version == name));
         let known: Vec<&str> = VERSIONS.iter().map(|(name, _)| *name).collect();
         let (_, methods) = spoken.ok_or_else(|| {
             format!(
-                "none of the versions specified {versions:?} are supported, the kubelet speaks {}",
+                "none of the versions specified {versions:?} are supported, the kubelet supports {}",
                 known.join(", ")
             )
         })?;
         Ok(Self { socket, endpoint: info.endpoint.clone(), methods })
     }
 
-    /// Makes a claim's devices ready; `name` is the driver's own.
+    /// Calls `NodePrepareResources` for a claim. `name` is the driver's name.
     pub(super) async fn prepare(&self, name: &str, claim: &Value) -> Result<Vec<Device>, String> {
         let (uid, of) = (meta::uid(claim), meta::name(claim));
         let asked = Claim { namespace: meta::namespace(claim).into(), uid: uid.into(), name: of.into() };
@@ -71,7 +72,7 @@ impl Driver {
         Ok(ready.devices.into_iter().map(device).collect())
     }
 
-    /// Puts a claim's devices away.
+    /// Calls `NodeUnprepareResources` for a claim.
     pub(super) async fn unprepare(&self, uid: &str, record: &Record) -> Result<(), String> {
         let asked = Claim { namespace: record.namespace.clone(), uid: uid.into(), name: record.name.clone() };
         let told: Result<Unprepared, _> = self.socket.ask(self.methods[1], Asked { claims: vec![asked] }).await;

@@ -1,5 +1,6 @@
-//! Takes away what drivers offered on this node that are gone: nobody else would. Main function: [`keep`].
-//! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#resourceslice>.
+//! Deletes this node's ResourceSlices when their driver is gone, because no other component would.
+//!
+//! See <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#resourceslice>.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,11 +16,11 @@ use tracing::{info, warn};
 
 use crate::context::KubeletContext;
 
-/// How long a driver may be away, as during an upgrade, before its devices are; upstream's number.
+/// How long a driver may be absent, for example during an upgrade, before its slices are deleted. Same as upstream.
 const GRACE: Duration = Duration::from_secs(30);
 
-/// Looks after slices while there are any or a driver that may make some, until dropped. As this process starts, a driver may have left
-/// some that is gone by now.
+/// Runs until dropped, watching slices only while there are slices or drivers. It checks once at startup, because a
+/// driver that is now gone may have left some.
 pub async fn keep(kubelet: Arc<KubeletContext>) {
     let mut drivers = kubelet.claims.drivers.subscribe();
     loop {
@@ -30,13 +31,13 @@ pub async fn keep(kubelet: Arc<KubeletContext>) {
     }
 }
 
-/// Follows slices and drivers until there are none.
+/// Watches slices and drivers until there are none of either.
 pub(crate) async fn follow(kubelet: &KubeletContext) {
     let selector = format!("spec.nodeName={}", kubelet.name);
     let slices = Informer::start(kubelet.api.clone(), &RESOURCE_SLICE, "", &[("fieldSelector", &selector)]);
     let (mut drivers, mut changes) = (kubelet.claims.drivers.subscribe(), slices.changes());
     slices.wait_synced().await;
-    // Drivers that have slices and are not there, and since when.
+    // Drivers that have slices but are not registered, and since when.
     let mut away: BTreeMap<String, Instant> = BTreeMap::new();
     loop {
         let known = drivers.borrow_and_update().clone();
@@ -49,12 +50,12 @@ pub(crate) async fn follow(kubelet: &KubeletContext) {
         for slice in all.iter().filter(|slice| away.get(text(slice, "/spec/driver")).is_some_and(is_over)) {
             let (name, only) = (meta::name(slice), json!({ "preconditions": { "uid": meta::uid(slice) } }));
             match kubelet.api.delete(&RESOURCE_SLICE, "", name, &only).await {
-                Ok(_) => info!(slice = name, "the driver is gone, and so are its devices"),
+                Ok(_) => info!(slice = name, "deleted the ResourceSlice of an unregistered driver"),
                 Err(error) if [404, 409].contains(&error.code()) => {}
-                Err(error) => warn!(slice = name, %error, "devices of a driver that is gone are still offered"),
+                Err(error) => warn!(slice = name, %error, "cannot delete the ResourceSlice of an unregistered driver"),
             }
         }
-        // Those that could not be deleted are tried again after as long.
+        // Retry failed deletions after another grace period.
         away.values_mut().filter(|since| is_over(since)).for_each(|since| *since = Instant::now());
         let due = away.values().min().map(|since| *since + GRACE);
         tokio::select! {

@@ -1,11 +1,12 @@
-//! The messages between a kubelet and drivers of devices, the same in both versions; only what is used of them.
-//! Spec: <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/dra/v1/api.proto>.
+//! The DRA messages and fields that the kubelet uses. They are the same in both API versions.
+//!
+//! See <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/dra/v1/api.proto>.
 
 use std::collections::HashMap;
 
 use prost::Message;
 
-/// Asks to make claims ready, or to put them away.
+/// The request of `NodePrepareResources` and `NodeUnprepareResources`.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Asked {
     #[prost(message, repeated, tag = "1")]
@@ -22,7 +23,7 @@ pub(super) struct Claim {
     pub(super) name: String,
 }
 
-/// By the claims' uids.
+/// The response of `NodePrepareResources`, by claim UID.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Prepared {
     #[prost(map = "string, message", tag = "1")]
@@ -49,7 +50,7 @@ pub(super) struct Device {
     pub(super) cdi: Vec<String>,
 }
 
-/// By the claims' uids.
+/// The response of `NodeUnprepareResources`, by claim UID.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Unprepared {
     #[prost(map = "string, message", tag = "1")]

@@ -1,5 +1,7 @@
-//! Asks drivers again that want it (`requiresRepublish`): they renew what they wrote, with fresh tokens. Main function: [`follow`].
-//! Spec: <https://kubernetes-csi.github.io/docs/csi-driver-object.html>.
+//! Republishes the volumes of drivers with `requiresRepublish`, so that they can refresh their contents with new
+//! tokens.
+//!
+//! See <https://kubernetes-csi.github.io/docs/csi-driver-object.html>.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +17,10 @@ use super::record::State;
 use super::{Csi, Key};
 use crate::context::KubeletContext;
 
-/// Between two times; upstream's kubelet looks at each pod about as often.
+/// The republish interval, about the same as upstream's pod sync period.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// Asks again and again, until dropped. Where no volume wants it nothing is done.
+/// Republishes periodically until dropped. Idle while no volume requires it.
 pub async fn follow(kubelet: Arc<KubeletContext>) {
     let mut changed = kubelet.csi.changed.subscribe();
     loop {

@@ -1,7 +1,7 @@
-//! Waits until a volume is attached to this node. Main function: [`wait`].
+//! Waits until a volume is attached to this node.
 //!
-//! The node says first that it is about to use the volume, and then looks whether it may: the controller does the same the other way
-//! round before it detaches anything (`controllers/src/attach_detach.rs`).
+//! The node first reports the volume in `volumesInUse` and then checks that it is attached. The attach/detach
+//! controller does the reverse before it detaches a volume.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -21,18 +21,19 @@ use super::record::{self, Record};
 use super::{Csi, Key, limits};
 use crate::context::KubeletContext;
 
-/// How long one try waits; upstream's number.
+/// The timeout of one wait, as upstream.
 const PATIENCE: Duration = Duration::from_secs(123);
 
-/// gRPC's `ResourceExhausted`, as a driver's controller notes it where a node can have no more volumes.
+/// gRPC's `ResourceExhausted`, which the driver's controller reports when a node has reached its volume limit.
 const EXHAUSTED: i64 = 8;
 
-/// `status.reason` of a pod that its node has no room for, and what tells why.
+/// The reason and message for a pod that is rejected because of the node's volume limit.
 const CROWDED: (&str, &str) =
     ("VolumeAttachmentLimitExceeded", "Node has reached its volume attachment limit, rejecting pod");
 
 impl Csi {
-    /// Why a pod that was let in cannot run here after all: another node may have room for its volumes.
+    /// Returns the rejection for an admitted pod whose volumes exceed the node's attachment limit. Another node may
+    /// have capacity.
     pub fn refusal(&self, uid: &str) -> Option<Verdict> {
         let volumes = self.volumes.lock();
         let is_crowded = volumes.iter().any(|((of, _), one)| of == uid && one.is_crowded);
@@ -40,7 +41,7 @@ impl Csi {
         is_crowded.then(verdict)
     }
 
-    /// What this node mounts, or is about to, of what drivers attach: `volumesInUse`.
+    /// Returns `volumesInUse`: the attachable volumes that this node has mounted or is about to mount.
     pub fn in_use(&self) -> Vec<String> {
         let volumes = self.volumes.lock();
         let mut names: Vec<String> =
@@ -51,11 +52,11 @@ impl Csi {
     }
 }
 
-/// What the driver's controller tells of the attached volume.
+/// Waits for the attachment and returns its metadata from the driver's controller.
 pub(super) async fn wait(kubelet: &KubeletContext, key: &Key) -> Result<HashMap<String, String>, String> {
     let record = {
         let mut volumes = kubelet.csi.volumes.lock();
-        let record = volumes.get_mut(key).ok_or("the pod needs it no longer")?;
+        let record = volumes.get_mut(key).ok_or("the pod no longer needs the volume")?;
         record.attachment = record::attachment(record);
         record.clone()
     };
@@ -66,14 +67,14 @@ pub(super) async fn wait(kubelet: &KubeletContext, key: &Key) -> Result<HashMap<
             && items(node, "/status/volumesAttached").iter().any(|one| text(one, "/name") == name)
     };
     let told = timeout(PATIENCE, node.wait_for(|node| node.as_ref().is_some_and(|node| may(node)))).await;
-    // What was seen is let go: nobody could tell of a newer one meanwhile.
+    // Release the borrow of the watch channel, which would block updates.
     let Ok(told) = told.map(|told| told.map(drop)) else {
         if is_crowded(kubelet, &record).await
             && let Some(record) = kubelet.csi.volumes.lock().get_mut(key)
         {
             record.is_crowded = true;
         }
-        return Err("timed out waiting for the condition: it is not attached to this node".to_owned());
+        return Err("timed out waiting for the condition: the volume is not attached to this node".to_owned());
     };
     told.map_err(|error| error.to_string())?;
     let attachment = kubelet.api.get(&VOLUME_ATTACHMENT, "", &record.attachment).await;
@@ -89,7 +90,8 @@ pub(super) async fn wait(kubelet: &KubeletContext, key: &Key) -> Result<HashMap<
     Ok(told.filter_map(|(key, value)| Some((key.to_owned(), value.as_str()?.to_owned()))).collect())
 }
 
-/// Whether the node has no room for a volume, though its driver told of more. It is asked again, for the scheduler to know.
+/// Returns whether attaching failed because of the node's volume limit. If so, queries the driver's limit again so that
+/// the scheduler learns of it.
 async fn is_crowded(kubelet: &KubeletContext, record: &Record) -> bool {
     let driver = kubelet.api.get(&CSI_DRIVER, "", &record.driver).await;
     if driver.ok().as_ref().and_then(limits::period).is_none() {

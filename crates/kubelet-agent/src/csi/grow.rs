@@ -1,5 +1,6 @@
-//! Has a driver make a file system as large as its volume has become, and tells its claim how far that is. Main function: [`grow`].
-//! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#expanding-persistent-volumes-claims>.
+//! Node-side volume expansion: asks the driver to expand the filesystem and updates the claim's status.
+//!
+//! See <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#expanding-persistent-volumes-claims>.
 
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::meta;
@@ -16,16 +17,16 @@ use super::wire::{Expand, Expanded, Range};
 use crate::context::KubeletContext;
 use crate::grpc::client::refusal;
 
-/// A quantity's smallest part.
+/// Billionths per unit.
 const NANOS: i128 = 1_000_000_000;
 
-/// Conditions of a claim that is not yet as large as wanted.
+/// The claim conditions that a completed resize removes.
 const CONDITIONS: [&str; 4] = ["FileSystemResizePending", "Resizing", "ControllerResizeError", "NodeResizeError"];
 
-/// Asks the driver to grow the volume of this name for a pod, and tells the claim before and after.
+/// Calls `NodeExpandVolume` for a pod's volume, and updates the claim's status before and after.
 ///
 /// # Errors
-/// Why it has to be tried again. A driver that cannot while the volume is in use is asked when the next pod has it.
+/// Fails if the call must be retried. A driver that cannot expand a volume in use is called again for the next pod.
 pub(super) async fn grow(
     kubelet: &KubeletContext,
     driver: &Driver,
@@ -54,14 +55,14 @@ pub(super) async fn grow(
     if let Some(told) = failed(growth, status.code(), &why)
         && let Err(error) = tell(kubelet, growth, told).await
     {
-        warn!(%error, volume = name, "the claim is not told that it did not grow");
+        warn!(%error, volume = name, "cannot report the failed expansion on the claim");
     }
     if status.code() == Code::FailedPrecondition { Ok(()) } else { Err(why) }
 }
 
 const REASON: &str = "FileSystemResizeSuccessful";
 
-/// Changes the claim's status.
+/// Patches the claim's status.
 async fn tell(kubelet: &KubeletContext, growth: &Growth, status: Value) -> Result<Value, String> {
     let ((namespace, name), patch) = (&growth.claim, json!({ "status": status }));
     let api = &kubelet.api;
@@ -75,7 +76,8 @@ fn finished(bytes: i64) -> Value {
     json!({ "capacity": { "storage": capacity }, "conditions": gone, "allocatedResourceStatuses": null })
 }
 
-/// What the claim says of a refusal. Nothing where the driver may still be at it, or its controller is an older one.
+/// Returns the status patch for a failed expansion. Returns `None` if the operation may still be running or the
+/// controller is an older one.
 fn failed(growth: &Growth, code: Code, why: &str) -> Option<Value> {
     use Code::{
         Aborted, Cancelled, DeadlineExceeded, InvalidArgument, NotFound, OutOfRange, ResourceExhausted, Unavailable,
@@ -100,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_claim_is_told_how_far_its_volume_is() {
+    fn reports_expansion_progress_on_claim() {
         let told = finished(2 << 30);
         assert_eq!(told["capacity"]["storage"], "2Gi");
         assert!(told["conditions"].to_string().contains(r#"{"$patch":"delete","type":"NodeResizeError"}"#));

@@ -1,5 +1,6 @@
-//! Asks drivers again how many volumes this node may have, as often as their CSIDriver objects say. Main function: [`follow`].
-//! Spec: <https://kubernetes.io/docs/concepts/storage/storage-limits/>.
+//! Refreshes each driver's volume limit for this node at the interval in its CSIDriver object.
+//!
+//! See <https://kubernetes.io/docs/concepts/storage/storage-limits/>.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,13 +16,13 @@ use super::wire::{Empty, NodeInfo};
 use crate::context::KubeletContext;
 use crate::grpc::client::refusal;
 
-/// The shortest time between two questions; upstream's number.
+/// The minimum refresh interval, as upstream.
 const PERIOD_MIN: Duration = Duration::from_secs(10);
 
-/// What there is to wait for where no driver is to be asked.
+/// The sleep duration when no driver needs a refresh.
 const NEVER: Duration = Duration::from_hours(24);
 
-/// Asks again and again, until dropped. A node without drivers watches nothing.
+/// Refreshes the limits until dropped. A node without drivers starts no informer.
 pub async fn follow(kubelet: Arc<KubeletContext>) {
     let mut drivers = kubelet.csi.drivers.subscribe();
     while drivers.wait_for(|drivers| !drivers.is_empty()).await.is_ok() {
@@ -54,13 +55,13 @@ pub async fn follow(kubelet: Arc<KubeletContext>) {
     }
 }
 
-/// How often a driver wants to be asked, if at all.
+/// Returns a driver's refresh interval, if it has one.
 pub(super) fn period(driver: &Value) -> Option<Duration> {
     let seconds = driver.pointer("/spec/nodeAllocatableUpdatePeriodSeconds")?.as_u64()?;
     Some(Duration::from_secs(seconds).max(PERIOD_MIN))
 }
 
-/// Asks a driver what it says of this node by now. Its CSINode follows.
+/// Calls `NodeGetInfo` and stores the new limit, which then updates the CSINode.
 pub(super) async fn ask(kubelet: &KubeletContext, name: &str) {
     let Some(driver) = kubelet.csi.drivers.borrow().get(name).cloned() else { return };
     let told: Result<NodeInfo, _> = driver.ask("/csi.v1.Node/NodeGetInfo", Empty {}).await;
@@ -72,7 +73,7 @@ pub(super) async fn ask(kubelet: &KubeletContext, name: &str) {
             })
         }
         Err(status) => {
-            warn!(driver = name, error = refusal(&status), "it is not known how many volumes this node may have")
+            warn!(driver = name, error = refusal(&status), "cannot refresh the node's volume limit")
         }
     }
 }
@@ -84,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_driver_is_asked_as_often_as_its_object_says() {
+    fn refresh_period_follows_csi_driver() {
         let of = |seconds: Value| period(&json!({ "spec": { "nodeAllocatableUpdatePeriodSeconds": seconds } }));
         assert_eq!(of(json!(60)), Some(Duration::from_secs(60)));
         assert_eq!(of(json!(1)), Some(PERIOD_MIN));

@@ -1,4 +1,4 @@
-//! Has a driver mount a volume for a pod: staged once for all pods of the node, then published for each. Main function: [`Csi::mount`].
+//! Mounts a CSI volume: stages it once per node, then publishes it for each pod.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::DirBuilder;
@@ -23,10 +23,10 @@ use crate::context::KubeletContext;
 use crate::grpc::client::refusal;
 use crate::volumes::{kept, mounts, mounts::blocking, tokens};
 
-/// Seconds that a token lasts where the driver does not say.
+/// The token lifetime in seconds if the driver requests none.
 const TOKEN_SECONDS: i64 = 3_600;
 
-/// One volume on its way to a pod.
+/// A mount operation in progress.
 struct Mounting {
     kubelet: Arc<KubeletContext>,
     pod: PodRef,
@@ -35,16 +35,16 @@ struct Mounting {
     record: Record,
     key: Key,
     manner: Manner,
-    /// What the controller that attached it tells.
+    /// The publish context from the controller that attached the volume.
     attached: HashMap<String, String>,
 }
 
 impl Csi {
-    /// Has a driver mount a volume for a pod, `again` although it is there. What was begun ends although nobody waits for it: the driver
-    /// would go on as well.
+    /// Mounts a volume for a pod. With `republish`, an already mounted volume is published again. A started operation
+    /// completes even if the caller is dropped, because the driver would continue too.
     ///
     /// # Errors
-    /// Why it is not there, as upstream's events say it.
+    /// Returns the message for upstream's `FailedMount` Event.
     pub async fn mount(
         kubelet: &Arc<KubeletContext>,
         pod: &PodRef,
@@ -109,9 +109,9 @@ impl Mounting {
         let name = &self.driven.name;
         let failed = |what: &str, why: String| format!("MountVolume.{what} failed for volume {name:?} : {why}");
         let set_up = |why| failed("SetUp", why);
-        // The pod may have gone while this waited for its turn.
+        // The pod may have been deleted while this task waited for the lock.
         if !self.kubelet.csi.volumes.lock().contains_key(&self.key) {
-            return Err(set_up("the pod needs it no longer".to_owned()));
+            return Err(set_up("the pod no longer needs the volume".to_owned()));
         }
         let can = driver.capabilities().await.map_err(|status| set_up(refusal(&status)))?;
         let stages = !self.driven.is_ephemeral() && can.contains(&STAGES);
@@ -128,7 +128,7 @@ impl Mounting {
             self.note(State::Mounted).await.map_err(set_up)?;
         }
         if let Some(growth) = &self.driven.growth {
-            // One that another node made larger is mounted as large as it is.
+            // A volume that another node expanded already has its full size when it is first mounted.
             let is_due = !growth.is_told || is_there && self.record.bytes < growth.bytes;
             if is_due && can.contains(&GROWS) && !self.driven.read_only {
                 let what = if is_there { GROWTH_FAILED } else { "MountVolume.Setup failed while expanding volume" };
@@ -168,7 +168,7 @@ impl Mounting {
         note(&self.kubelet, &self.key, state).await
     }
 
-    /// Where it is staged, as the driver calls it; nothing where it is not.
+    /// Returns the staging path as the driver sees it, or an empty string if the driver does not stage.
     fn staging(&self, stages: bool) -> String {
         if stages { self.told(&self.kubelet.csi.staging(&self.record)) } else { String::new() }
     }
@@ -193,7 +193,7 @@ impl Mounting {
 
     async fn publish(&self, driver: &Driver, can: &[i32], staged: bool) -> Result<(), String> {
         let target = &self.volume.path;
-        // The last folder is the driver's to make.
+        // The driver creates the last path component.
         folder(target.parent().unwrap_or(target)).await?;
         let mut attributes = self.driven.attributes.clone();
         let mut secrets = self.secrets(self.driven.secrets.publish.as_ref(), "NodePublishSecretRef").await?;
@@ -220,7 +220,7 @@ impl Mounting {
         self.give(can).await
     }
 
-    /// Gives its files to the pod's group, unless the driver has.
+    /// Applies `fsGroup` to the volume, unless the driver does so itself.
     async fn give(&self, can: &[i32]) -> Result<(), String> {
         let group = self.volume.group.filter(|_| self.manner.gives_to_group(&self.driven));
         let Some(group) = group.filter(|_| !can.contains(&GIVES_TO_GROUP)) else { return Ok(()) };
@@ -259,7 +259,7 @@ impl Mounting {
         Ok(decoded.collect())
     }
 
-    /// The pod's tokens that the driver wants, by audience, as JSON.
+    /// Returns the service account tokens that the driver requests, as JSON keyed by audience.
     async fn tokens(&self, pod: &Pod) -> Result<Option<(String, String)>, String> {
         let mut all = BTreeMap::new();
         for (audience, seconds) in &self.manner.tokens {
@@ -285,13 +285,13 @@ async fn folder(path: &Path) -> Result<(), String> {
     blocking(move || DirBuilder::new().recursive(true).mode(0o750).create(path)).await
 }
 
-/// The first way in which a volume may be used, by the numbers of the interface.
+/// Maps the volume's first access mode to CSI's `AccessMode.Mode` number.
 fn mode(modes: &[String], tells_writers_apart: bool) -> i32 {
     match modes.first().map_or("", String::as_str) {
         "ReadOnlyMany" => 3,
         "ReadWriteMany" => 5,
         "ReadWriteOncePod" if tells_writers_apart => 6,
-        // A pod's own volume names no mode.
+        // An inline volume has no access mode.
         "ReadWriteOnce" | "" if tells_writers_apart => 7,
         _ => 1,
     }

@@ -1,5 +1,6 @@
-//! Tells the cluster which drivers this node has: its CSINode, and labels and an annotation of its Node. Main function: [`keep`].
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/csi-node-v1/>.
+//! Publishes this node's CSI drivers in its CSINode, and in labels and an annotation on its Node.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/csi-node-v1/>.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +15,13 @@ use tracing::warn;
 use super::Driver;
 use crate::context::KubeletContext;
 
-/// Annotation of a Node: what drivers call it, by their names, as JSON.
+/// The Node annotation that maps driver names to their node IDs, as JSON.
 const IDS: &str = "csi.volume.kubernetes.io/nodeid";
 
-/// Pause after what could not be written.
+/// The retry delay after a failed write.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// Keeps both objects as the drivers are, until dropped. A node that never had one has nothing to tell.
+/// Keeps both objects in sync with the registered drivers until dropped. A node that never had a driver writes nothing.
 pub async fn keep(kubelet: Arc<KubeletContext>) {
     let (mut looked, mut drivers) = (kubelet.csi.looked.subscribe(), kubelet.csi.drivers.subscribe());
     let mut nodes = kubelet.node.subscribe();
@@ -40,7 +41,7 @@ pub async fn keep(kubelet: Arc<KubeletContext>) {
                 match write(&kubelet, &node, &known).await {
                     Ok(()) => written = Some((meta::uid(&node).to_owned(), told)),
                     Err(error) => {
-                        warn!(error, "which drivers of storage this node has is not told, trying on");
+                        warn!(error, "cannot publish the node's CSI drivers; retrying");
                         is_late = true;
                     }
                 }
@@ -57,7 +58,7 @@ pub async fn keep(kubelet: Arc<KubeletContext>) {
     }
 }
 
-/// What drivers call this node, and all else that they say of it.
+/// Returns the CSINode entries of all drivers.
 fn ids(drivers: &BTreeMap<String, Driver>) -> Vec<Value> {
     drivers.iter().map(|(name, driver)| entry(name, driver)).collect()
 }
@@ -72,7 +73,8 @@ async fn write(kubelet: &KubeletContext, node: &Value, drivers: &BTreeMap<String
     written.map_err(|error| format!("error updating CSINode object with CSI driver node info: {error}"))
 }
 
-/// What is to change of the Node. A label that somebody else set otherwise is a mistake that people must see.
+/// Returns the patch for the Node, or null. A topology label that already has another value is an error that users must
+/// see.
 fn difference(node: &Value, drivers: &BTreeMap<String, Driver>) -> Result<Value, String> {
     let mut labels = BTreeMap::new();
     let topologies = drivers.values().filter_map(|driver| driver.info.topology.as_ref());
@@ -95,7 +97,7 @@ fn difference(node: &Value, drivers: &BTreeMap<String, Driver>) -> Result<Value,
     Ok(json!({ "metadata": { "labels": labels, "annotations": { IDS: ids } } }))
 }
 
-/// A driver as a CSINode has it.
+/// Returns a driver's CSINode entry.
 fn entry(name: &str, driver: &Driver) -> Value {
     let info = &driver.info;
     let mut keys: Vec<&String> = info.topology.iter().flat_map(|topology| topology.segments.keys()).collect();
@@ -112,7 +114,7 @@ async fn object(kubelet: &KubeletContext, node: &Value, drivers: Vec<Value>) -> 
     let owner = json!({ "apiVersion": "v1", "kind": "Node", "name": name, "uid": meta::uid(node) });
     let mut object = match api.get(&CSI_NODE, "", name).await {
         Ok(object) if meta::owner_references(&object).iter().all(|one| one["uid"] == owner["uid"]) => object,
-        // That of a Node which had this name before.
+        // This CSINode belongs to an earlier Node with the same name.
         Ok(old) => {
             api.delete(&CSI_NODE, "", name, &json!({ "preconditions": { "uid": meta::uid(&old) } })).await?;
             Value::Null
@@ -125,7 +127,7 @@ async fn object(kubelet: &KubeletContext, node: &Value, drivers: Vec<Value>) -> 
         return api.create(&CSI_NODE, "", &new).await.map(drop);
     }
     let before = items(&object, "/spec/drivers").to_vec();
-    // What a driver says stays as it was for as long as it is listed, but for how many volumes the node may have.
+    // A listed entry is immutable except for its volume limit, so remove changed entries first.
     let stays = |one: &&Value| {
         drivers.iter().any(|new| ["name", "nodeID", "topologyKeys"].iter().all(|of| new[*of] == one[*of]))
     };

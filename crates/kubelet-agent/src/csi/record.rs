@@ -1,4 +1,4 @@
-//! What is written down of a volume beside it: `vol_data.json`, with upstream's names and ours. Main type: [`Record`].
+//! The `vol_data.json` record next to each CSI volume, with upstream's fields and Mesh's extensions.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,27 +15,27 @@ use crate::history;
 
 const NAME: &str = "vol_data.json";
 
-/// Pods that are looked at; a node has far fewer.
+/// Maximum number of pod directories to scan, far more than a node has.
 const PODS_MAX: usize = 10_000;
 
-/// How far a volume is.
+/// The mount state of a volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum State {
-    /// No driver was asked: there is nothing to take away.
+    /// The driver has not been called, so there is nothing to unmount.
     #[default]
     Wanted,
-    /// A driver was asked.
+    /// The driver has been called.
     Mounting,
-    /// It is there.
+    /// The volume is mounted.
     Mounted,
 }
 
-/// See the file's head.
+/// The persisted state of one CSI volume of a pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Record {
-    /// Name of the PersistentVolume, or of the volume in its pod.
+    /// The name of the PersistentVolume, or of the inline volume.
     #[serde(rename = "specVolID")]
     pub(super) name: String,
     #[serde(rename = "volumeHandle")]
@@ -44,25 +44,25 @@ pub(super) struct Record {
     pub(super) driver: String,
     #[serde(rename = "nodeName")]
     pub(super) node: String,
-    /// Name of the VolumeAttachment, where a controller attaches it.
+    /// The name of the VolumeAttachment, if a controller attaches the volume.
     #[serde(rename = "attachmentID")]
     pub(super) attachment: String,
     /// `Persistent` or `Ephemeral`.
     #[serde(rename = "volumeLifecycleMode")]
     pub(super) lifecycle: String,
-    /// `Block` or nothing.
+    /// `Block`, or empty.
     #[serde(rename = "volumeMode", skip_serializing_if = "String::is_empty")]
     pub(super) mode: String,
-    /// Absent where another kubelet wrote it: its volumes are not ours to take away.
+    /// Absent in records from another kubelet, whose volumes Mesh must not unmount.
     #[serde(rename = "meshState")]
     pub(super) state: State,
-    /// `requiresRepublish` of its driver.
+    /// The driver's `requiresRepublish`.
     #[serde(rename = "requiresRepublish")]
     pub(super) is_asked_again: bool,
-    /// How large it was when its driver last made its file system fill it, or mounted it; told of volumes that grow or that nodes share.
+    /// The size at the last expansion or mount. Set only for volumes that were expanded or that nodes share.
     #[serde(rename = "meshBytes", skip_serializing_if = "is_nothing")]
     pub(super) bytes: i64,
-    /// Its node has no room for it.
+    /// Whether attaching failed because of the node's volume limit.
     #[serde(skip)]
     pub(super) is_crowded: bool,
 }
@@ -73,7 +73,7 @@ fn is_nothing(bytes: &i64) -> bool {
 }
 
 impl Record {
-    /// That of a volume for a pod of a node.
+    /// Creates the record for a pod's volume.
     pub(super) fn of(volume: &Driven, uid: &str, node: &str) -> Self {
         let handle = match volume.is_ephemeral() {
             true => format!("csi-{}", hash(&[uid, &volume.name])),
@@ -94,7 +94,7 @@ impl Record {
         }
     }
 
-    /// What it is called in a node's status.
+    /// Returns the volume's name in the Node status.
     pub(super) fn unique_name(&self) -> String {
         format!("kubernetes.io/csi/{}^{}", self.driver, self.handle)
     }
@@ -103,14 +103,14 @@ impl Record {
         self.mode == "Block"
     }
 
-    /// Writes it down. Blocks.
+    /// Writes the record. Blocking.
     pub(super) fn save(&self, root: &Root, uid: &str) -> io::Result<()> {
         let folder = folder(root, uid, &self.name);
         fs::create_dir_all(&folder)?;
         history::write(&folder.join(NAME), &serde_json::to_vec(self).map_err(io::Error::other)?)
     }
 
-    /// Removes it and the folders that hold nothing else. Blocks.
+    /// Removes the record and its empty parent directories. Blocking.
     pub(super) fn remove(&self, root: &Root, uid: &str) -> io::Result<()> {
         let folder = folder(root, uid, &self.name);
         match fs::remove_file(folder.join(NAME)) {
@@ -127,18 +127,18 @@ fn folder(root: &Root, uid: &str, name: &str) -> PathBuf {
     root.join("pods").join(uid).join(CSI).join(name)
 }
 
-/// What upstream calls the attachment of a volume to its node.
+/// Returns the name of the volume's VolumeAttachment, as upstream derives it.
 pub(super) fn attachment(of: &Record) -> String {
     format!("csi-{}", hash(&[&of.handle, &of.driver, &of.node]))
 }
 
-/// SHA-256 of texts, one after the other, in hexadecimal digits: how upstream names what has no name.
+/// Returns the hex SHA-256 of the concatenated strings, as upstream uses for generated names.
 pub(super) fn hash(texts: &[&str]) -> String {
     let hash = digest(&SHA256, texts.concat().as_bytes());
     hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// All that is written down. Blocks.
+/// Loads all records. Blocking.
 pub(super) fn all(root: &Root) -> BTreeMap<Key, Record> {
     let entries = |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten();
     let mut all = BTreeMap::new();
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_come_back_and_others_stay_theirs() {
+    fn records_round_trip_and_foreign_ones_are_ignored() {
         let dir = tempfile::tempdir().unwrap();
         let root = Root::new(dir.path());
         let volume = Driven { driver: "d".into(), handle: "h".into(), name: "pv".into(), ..Driven::default() };

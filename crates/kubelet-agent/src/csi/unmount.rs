@@ -1,4 +1,4 @@
-//! Has drivers take away what they mounted for a pod. Main function: [`Csi::unmount`].
+//! Unpublishes and unstages a pod's CSI volumes.
 
 use std::fs;
 use std::io;
@@ -13,17 +13,17 @@ use crate::grpc::client::refusal;
 use crate::volumes::{mounts, mounts::blocking};
 
 impl Csi {
-    /// Has drivers take away what they mounted for a pod. That there is nothing is as good.
+    /// Unmounts all of a pod's CSI volumes. Succeeds if there are none.
     ///
     /// # Errors
-    /// The first that is still there, and why.
+    /// Returns the first failure.
     pub async fn unmount(kubelet: &Arc<KubeletContext>, uid: &str) -> Result<(), String> {
         let own = |csi: &Self| -> Vec<Key> { csi.volumes.lock().keys().filter(|(of, _)| of == uid).cloned().collect() };
         let under_way: Vec<_> =
             own(&kubelet.csi).into_iter().map(|key| (key.1.clone(), one(kubelet.clone(), key))).collect();
         let mut failed = None;
         for (name, work) in under_way {
-            // Goes on although nobody waits for it, as the driver does.
+            // Spawn the operation so that it completes even if the caller is dropped, as the driver's does.
             let done = tokio::spawn(work).await.map_err(|panic| panic.to_string()).and_then(|done| done);
             let done = done.map_err(|why| format!("UnmountVolume.TearDown failed for volume {name:?} : {why}"));
             failed = failed.or(done.err());
@@ -37,7 +37,7 @@ async fn one(kubelet: Arc<KubeletContext>, key: Key) -> Result<(), String> {
     let Some(record) = csi.volumes.lock().get(&key).cloned() else { return Ok(()) };
     let turn = csi.turn(&record);
     let _turn = turn.lock().await;
-    // As it is now: it may have been mounted meanwhile.
+    // Read the record again, because the volume may have been mounted meanwhile.
     let Some(record) = csi.volumes.lock().get(&key).cloned() else { return Ok(()) };
     if record.state != State::Wanted {
         let driver = csi.driver(&record.driver).await;
@@ -57,7 +57,7 @@ async fn one(kubelet: Arc<KubeletContext>, key: Key) -> Result<(), String> {
 }
 
 impl Record {
-    /// Whether both are of one volume, and a driver has been asked for this one.
+    /// Returns whether both records are for the same volume and the driver has been called for `self`.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         self.state != State::Wanted && (&self.driver, &self.handle) == (&other.driver, &other.handle)
     }
@@ -71,7 +71,7 @@ async fn unpublish(csi: &Csi, driver: &Driver, key: &Key, record: &Record) -> Re
     gone.map_err(|status| refusal(&status))?;
     blocking(move || {
         remove(&target)?;
-        // That of a device; any other has its record yet.
+        // This succeeds only for a block volume. Any other directory still holds its record.
         let _ = target.parent().map(fs::remove_dir);
         Ok(())
     })
@@ -92,12 +92,12 @@ async fn unstage(csi: &Csi, driver: &Driver, record: &Record) -> Result<(), Stri
     }
     let above: PathBuf = path.parent().map(Path::to_owned).unwrap_or_default();
     blocking(move || remove(&path)).await?;
-    // Its own folder; one that others share is not empty.
+    // This fails harmlessly if other volumes share the directory.
     let _ = fs::remove_dir(above);
     Ok(())
 }
 
-/// Removes the place of a mount. Blocks. Nothing that a driver left there is deleted.
+/// Unmounts and removes a mount point. Never deletes files that a driver left there. Blocking.
 fn remove(path: &Path) -> io::Result<()> {
     if mounts::is_mounted(path)? {
         mounts::unmount_below(path)?;

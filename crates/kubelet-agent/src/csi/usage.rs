@@ -1,6 +1,7 @@
-//! How full volumes are, as their drivers say: only they know of a device, or of a share of a larger disk. Main function: [`follow`].
-//! Spec: `NodeGetVolumeStats` of <https://github.com/container-storage-interface/spec/blob/master/spec.md>.
-//! Leaves out the condition of volumes, which upstream looks at only behind a gate.
+//! Volume stats from CSI drivers. Only the driver knows the usage of a block device or of a share of a larger disk.
+//! Volume health, which upstream has behind a feature gate, is not supported.
+//!
+//! See `NodeGetVolumeStats` in <https://github.com/container-storage-interface/spec/blob/master/spec.md>.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,18 +16,19 @@ use super::wire::{GIVES_USAGE, Usage, UsageOf, UsageTold};
 use super::{Csi, Key};
 use crate::context::KubeletContext;
 
-/// Between two looks at a volume; upstream's number.
+/// The polling interval, as upstream.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// How much is told by [`Usage`].
+/// The units of [`Usage`].
 const BYTES: i32 = 1;
 const INODES: i32 = 2;
 
-/// What a driver says of a volume; `None` where it says nothing.
+/// Stats by volume. `None` if the driver reports none.
 pub(super) type Told = BTreeMap<Key, Option<Disk>>;
 
 impl Csi {
-    /// How full the volume at a place is: `None` where its driver does not say, and nobody but it can know.
+    /// Returns the usage of the volume at `path`, from its driver or else from `measure`. Returns `None` for a block
+    /// volume whose driver reports no stats.
     pub fn disk(&self, place: &Path, measure: impl FnOnce(&Path) -> Option<Disk>) -> Option<Disk> {
         let volumes = self.volumes.lock();
         let its = volumes.iter().find(|((uid, name), one)| self.root.target(uid, name, one.is_device()) == place);
@@ -39,7 +41,7 @@ impl Csi {
         told.or_else(|| if is_device { None } else { measure(place) })
     }
 
-    /// Volumes that are there, and of these only those that were not asked about yet, unless it is time for `all`.
+    /// Returns the mounted volumes that have no stats yet, or all of them if `all` is set.
     fn due(&self, all: bool) -> Vec<Key> {
         let (volumes, mut usage) = (self.volumes.lock(), self.usage.lock());
         usage.retain(|key, _| volumes.contains_key(key));
@@ -48,7 +50,7 @@ impl Csi {
     }
 }
 
-/// Asks about each volume as it comes, and then again and again, until dropped. Without volumes nobody is asked.
+/// Queries each volume when it is mounted and then periodically, until dropped. Idle while there are no volumes.
 pub async fn follow(kubelet: Arc<KubeletContext>) {
     let mut changed = kubelet.csi.changed.subscribe();
     let mut all = false;
@@ -91,8 +93,8 @@ fn disk(told: &[Usage]) -> Option<Disk> {
     })
 }
 
-/// What is free, and all that there is: of a device often no more is known than how large it is, and what a disk keeps for itself is
-/// no room of the volume.
+/// Returns (free, total). For a block device, often only the size is known. Space that the filesystem reserves does not
+/// count toward the total.
 fn amounts(one: &Usage) -> (i64, i64) {
     match one.used.saturating_add(one.available) {
         0 => (one.total, one.total),
@@ -105,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_volume_is_as_full_as_its_driver_says() {
+    fn converts_driver_volume_stats() {
         let usage = |unit, total, available, used| Usage { available, total, used, unit };
         let check = |told: &[Usage], expect| {
             assert_eq!(disk(told).map(|disk| (disk.bytes, disk.bytes_free, disk.inodes)), expect);

@@ -1,11 +1,12 @@
-//! The messages between a kubelet and a driver's node service, version 1; only what is used of them.
-//! Spec: <https://github.com/container-storage-interface/spec/blob/master/csi.proto>.
+//! The messages and fields of the CSI v1 node service that the kubelet uses.
+//!
+//! See <https://github.com/container-storage-interface/spec/blob/master/csi.proto>.
 
 use std::collections::HashMap;
 
 use prost::Message;
 
-/// Types of [`Capability`].
+/// The types of [`Capability`].
 pub(super) const STAGES: i32 = 1;
 pub(super) const GIVES_USAGE: i32 = 2;
 pub(super) const GROWS: i32 = 3;
@@ -49,7 +50,7 @@ pub(super) struct Topology {
     pub(super) segments: HashMap<String, String>,
 }
 
-/// How a volume is used: as a device or as a file system.
+/// How a volume is accessed: as a block device or as a filesystem.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Use {
     #[prost(message, optional, tag = "1")]

@@ -1,5 +1,7 @@
-//! Devices that files of the node describe, as `vendor.com/class=name`. Main function: [`equip`].
-//! Spec: <https://github.com/cncf-tags/container-device-interface/blob/main/SPEC.md>. Leaves out: Intel's cache allocation, network devices.
+//! The Container Device Interface (CDI): applies the edits for devices named `vendor.com/class=name`. Intel RDT and
+//! network devices are not supported.
+//!
+//! See <https://github.com/cncf-tags/container-device-interface/blob/main/SPEC.md>.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,10 +11,10 @@ use runtime::{ContainerSpec, Hook, HostDevice, Mount};
 use serde::Deserialize;
 use tracing::warn;
 
-/// Where they are; what is in the last counts most.
+/// The spec directories. Later ones take precedence.
 pub(crate) const FOLDERS: &[&str] = &["/etc/cdi", "/var/run/cdi"];
 
-/// Largest file read, in bytes.
+/// Maximum size of a spec file, in bytes.
 const BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -67,10 +69,10 @@ struct Program {
     timeout: Option<i64>,
 }
 
-/// Adds to a container what devices of these names need.
+/// Applies the edits for the named devices to a container spec.
 ///
 /// # Errors
-/// Where one is described nowhere.
+/// Fails if no CDI spec describes one of the devices.
 pub(crate) fn equip(names: &BTreeSet<String>, folders: &[&str], spec: &mut ContainerSpec) -> Result<(), String> {
     if names.is_empty() {
         return Ok(());
@@ -83,7 +85,7 @@ pub(crate) fn equip(names: &BTreeSet<String>, folders: &[&str], spec: &mut Conta
         let found = of_kind.flat_map(|(at, file)| file.devices.iter().map(move |one| (at, one)));
         let found = found.into_iter().find(|(_, one)| one.name == device);
         let (at, found) = found.ok_or_else(|| format!("unresolvable CDI devices {name}"))?;
-        // What all devices of a file need comes once.
+        // Apply a file's common edits only once.
         if used.insert(at) {
             apply(&files[at].container_edits, spec);
         }
@@ -99,13 +101,13 @@ fn read(folder: &Path) -> Vec<File> {
     let read = |path: &PathBuf| {
         let length = fs::metadata(path).map_err(|error| error.to_string())?.len();
         if length > BYTES_MAX {
-            return Err("it is too large".to_owned());
+            return Err("the file is too large".to_owned());
         }
         let text = fs::read_to_string(path).map_err(|error| error.to_string())?;
         serde_saphyr::from_str(&text).map_err(|error| error.to_string())
     };
     let told =
-        |path: &PathBuf| read(path).inspect_err(|why| warn!(path = %path.display(), why, "devices not read")).ok();
+        |path: &PathBuf| read(path).inspect_err(|why| warn!(path = %path.display(), why, "cannot read a CDI spec")).ok();
     paths.iter().filter_map(told).collect()
 }
 
@@ -153,7 +155,7 @@ mod tests {
     }"#;
 
     #[test]
-    fn what_a_device_needs_is_added_once() {
+    fn applies_common_edits_once() {
         let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         fs::write(old.path().join("gpu.json"), GPU.replace("DRIVER=5", "DRIVER=4")).unwrap();
         fs::write(new.path().join("gpu.yaml"), GPU).unwrap();

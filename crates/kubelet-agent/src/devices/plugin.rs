@@ -1,4 +1,4 @@
-//! One plugin: what it offers, and what it says of devices that a container gets. Main type: [`Plugin`].
+//! The gRPC client of one device plugin, and the devices that it advertises.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -19,10 +19,10 @@ use tracing::warn;
 use super::cdi;
 use super::wire::{Allocate, Allocated, Choice, Empty, Gear, HEALTHY, Ids, Listed, Options, Prefer};
 
-/// Annotations whose values are names of devices in the node's own descriptions.
+/// The prefix of annotations whose values are CDI device names.
 const CDI_ANNOTATIONS: &str = "cdi.k8s.io/";
 
-/// See the file's head. Clones are the same.
+/// A registered device plugin. Clones share their state.
 #[derive(Clone, Debug)]
 pub(super) struct Plugin(Arc<Shared>);
 
@@ -30,14 +30,14 @@ pub(super) struct Plugin(Arc<Shared>);
 struct Shared {
     channel: Channel,
     options: Options,
-    /// Whether each is well.
+    /// Whether each device is healthy, by ID.
     devices: RwLock<BTreeMap<String, bool>>,
 }
 
 impl Plugin {
-    /// Listens at a socket.
+    /// Creates a client for the plugin at `socket`.
     pub(super) fn new(socket: PathBuf, options: Options) -> Self {
-        // The address is not looked at: every connection is one to the socket.
+        // The URI is ignored. Every connection goes to the socket.
         let channel =
             Endpoint::from_static("http://plugin").connect_with_connector_lazy(tower::service_fn(move |_| {
                 let socket = socket.clone();
@@ -50,19 +50,19 @@ impl Plugin {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// All, and those that are well.
+    /// Returns the number of devices and the number of healthy ones.
     pub(super) fn counts(&self) -> (Option<usize>, usize) {
         let devices = self.0.devices.read();
         (Some(devices.len()), devices.values().filter(|is_well| **is_well).count())
     }
 
-    /// Those that are well.
+    /// Returns the IDs of the healthy devices.
     pub(super) fn healthy(&self) -> BTreeSet<String> {
         let devices = self.0.devices.read();
         devices.iter().filter(|(_, is_well)| **is_well).map(|(id, _)| id.clone()).collect()
     }
 
-    /// How it says that a device is.
+    /// Returns a device's health.
     pub(super) fn health(&self, id: &str) -> &'static str {
         match self.0.devices.read().get(id) {
             Some(true) => "Healthy",
@@ -80,7 +80,7 @@ impl Plugin {
         *self.0.devices.write() = listed.devices.into_iter().map(|one| (one.id, one.health == HEALTHY)).collect();
     }
 
-    /// What it offers, whenever that changes.
+    /// Calls `ListAndWatch`, which streams the device list on every change.
     pub(super) async fn follow(&self) -> Result<Streaming<Listed>, Status> {
         let mut client = Grpc::new(self.0.channel.clone());
         client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
@@ -99,7 +99,7 @@ impl Plugin {
         Ok(client.unary(Request::new(question), path(method), codec).await?.into_inner())
     }
 
-    /// Devices that nobody has: those that go well together, where the plugin knows.
+    /// Selects `count` free devices, honouring the plugin's preference if it has one.
     pub(super) async fn choose(
         &self,
         resource: &str,
@@ -126,12 +126,12 @@ impl Plugin {
             Choice { available: free.iter().cloned().collect(), count: i32::try_from(count).unwrap_or(i32::MAX) };
         let told: Result<Allocate, Status> =
             self.ask("GetPreferredAllocation", Prefer { containers: vec![choice] }).await;
-        let told = told.inspect_err(|error| warn!(%error, "a plugin does not say which devices it prefers"));
+        let told = told.inspect_err(|error| warn!(%error, "the device plugin's GetPreferredAllocation call failed"));
         let ids = told.unwrap_or_default().containers.into_iter().flat_map(|one| one.ids);
         ids.filter(|id| free.contains(id)).collect()
     }
 
-    /// Has the plugin ready devices, and adds to a container what it needs for them.
+    /// Calls `Allocate` and applies the response to the container spec.
     pub(super) async fn allocate(&self, ids: &BTreeSet<String>, spec: &mut ContainerSpec) -> Result<(), String> {
         let refused = |status: Status| {
             format!(
@@ -151,14 +151,14 @@ impl Plugin {
 }
 
 fn path(method: &str) -> PathAndQuery {
-    // Our own names are paths.
+    // The method names are constants that form valid paths.
     PathAndQuery::try_from(format!("/v1beta1.DevicePlugin/{method}")).unwrap_or_else(|_| PathAndQuery::from_static("/"))
 }
 
 fn equip(gear: Gear, spec: &mut ContainerSpec) -> Result<(), String> {
     let mut env: Vec<(String, String)> = gear.env.into_iter().collect();
     env.sort();
-    // What the pod itself says counts more.
+    // Variables from the pod spec take precedence.
     env.retain(|(name, _)| !spec.env.0.iter().any(|(own, _)| own == name));
     spec.env.0.extend(env);
     let mounts = gear.mounts.into_iter().map(|one| Mount {

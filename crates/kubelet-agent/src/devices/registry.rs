@@ -1,4 +1,4 @@
-//! Where device plugins register: a socket that they all know. Main function: [`serve`].
+//! The registration service for device plugins, on the well-known socket `kubelet.sock`.
 
 use std::path::{Component, Path};
 use std::sync::Arc;
@@ -12,15 +12,15 @@ use super::plugin::Plugin;
 use super::wire::{Empty, Register, VERSION};
 use crate::grpc;
 
-/// Name of our socket.
+/// The name of the kubelet's socket.
 const SOCKET: &str = "kubelet.sock";
 
-/// Lets plugins register, and follows what they offer, until dropped.
+/// Serves registrations and watches each plugin's devices, until dropped.
 pub async fn serve(devices: Arc<Devices>) {
-    // Plugins see the new socket, and register anew.
+    // Plugins notice the new socket and register again.
     let listener = match grpc::listen(&devices.folder.join(SOCKET)).await {
         Ok(listener) => listener,
-        Err(error) => return warn!(folder = %devices.folder.display(), %error, "no plugin can offer devices here"),
+        Err(error) => return warn!(folder = %devices.folder.display(), %error, "cannot listen for device plugins"),
     };
     let call = move |request: hyper::Request<hyper::body::Incoming>| {
         let devices = devices.clone();
@@ -42,7 +42,7 @@ pub async fn serve(devices: Arc<Devices>) {
 fn register(devices: &Arc<Devices>, asked: Register) -> Result<(), String> {
     check(&asked)?;
     let plugin = Plugin::new(devices.folder.join(&asked.endpoint), asked.options.unwrap_or_default());
-    info!(resource = asked.resource, "a plugin offers devices");
+    info!(resource = asked.resource, "device plugin registered");
     tokio::spawn(follow(Arc::downgrade(devices), plugin, asked.resource));
     Ok(())
 }
@@ -61,11 +61,11 @@ fn check(asked: &Register) -> Result<(), String> {
     let mut parts = Path::new(endpoint).components();
     match (parts.next(), parts.next()) {
         (Some(Component::Normal(_)), None) => Ok(()),
-        _ => Err(format!("the endpoint {endpoint:?} is no name of a socket beside {SOCKET}")),
+        _ => Err(format!("the endpoint {endpoint:?} must be the name of a socket in the same directory as {SOCKET}")),
     }
 }
 
-/// Notes what a plugin offers, as long as it and the node run.
+/// Tracks a plugin's devices until the plugin or the kubelet stops.
 async fn follow(devices: std::sync::Weak<Devices>, plugin: Plugin, resource: String) {
     let ended = async {
         let mut news = plugin.follow().await?;
@@ -81,9 +81,9 @@ async fn follow(devices: std::sync::Weak<Devices>, plugin: Plugin, resource: Str
         Ok::<_, Status>(())
     };
     if let Err(error) = ended.await {
-        debug!(resource, %error, "a plugin is gone");
+        debug!(resource, %error, "the device plugin's stream failed");
     }
-    info!(resource, "a plugin offers no devices any more");
+    info!(resource, "device plugin disconnected");
     if let Some(devices) = devices.upgrade() {
         devices.withdraw(&resource, &plugin);
     }
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_plugin_says_of_itself_is_looked_at() {
+    fn validates_registration_requests() {
         let check = |version: &str, endpoint: &str, resource: &str, expect: Option<&str>| {
             let [version, endpoint, resource] = [version, endpoint, resource].map(str::to_owned);
             let told = check(&Register { version, endpoint, resource, options: None });

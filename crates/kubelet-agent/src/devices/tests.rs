@@ -1,4 +1,4 @@
-//! Who has which devices, and a plugin that offers two: [`offer`].
+//! Tests of device allocation, and a fake plugin with two devices ([`offer`]).
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -16,7 +16,7 @@ use tonic_prost::ProstCodec;
 use super::wire::{Allocate, Allocated, Device, Empty, Gear, HEALTHY, Listed, Register, VERSION};
 use super::*;
 
-/// Offers two devices, and registers where a node listens. Serves until dropped.
+/// Starts a plugin with two devices and registers it with the kubelet. It serves until dropped.
 pub(crate) async fn offer(folder: &Path, resource: &str) -> tokio::task::JoinSet<()> {
     let listener = UnixListener::bind(folder.join("twin.sock")).unwrap();
     let mut serving = tokio::task::JoinSet::new();
@@ -70,7 +70,7 @@ fn held(ids: &[&str]) -> Held {
 }
 
 #[test]
-fn a_container_has_what_no_other_needs() {
+fn container_gets_only_free_devices() {
     let own = BTreeMap::from([
         ("setup".to_owned(), (held(&["1"]), true)),
         ("main".to_owned(), (held(&["2"]), false)),

@@ -1,14 +1,15 @@
-//! The messages between a kubelet and device plugins, version `v1beta1`; only what is used of them.
-//! Spec: <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/deviceplugin/v1beta1/api.proto>.
+//! The messages and fields of the device plugin API `v1beta1` that the kubelet uses.
+//!
+//! See <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/deviceplugin/v1beta1/api.proto>.
 
 use std::collections::HashMap;
 
 use prost::Message;
 
-/// The only version there is.
+/// The only API version.
 pub(super) const VERSION: &str = "v1beta1";
 
-/// What a device is that can be used.
+/// The health of a usable device.
 pub(super) const HEALTHY: &str = "Healthy";
 
 #[derive(Clone, PartialEq, Message)]
@@ -16,10 +17,10 @@ pub(super) struct Empty {}
 
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Options {
-    /// A plugin is told before each start of a container.
+    /// Whether to call `PreStartContainer` before each container start.
     #[prost(bool, tag = "1")]
     pub(super) before_start: bool,
-    /// It knows which devices go well together.
+    /// Whether the plugin implements `GetPreferredAllocation`.
     #[prost(bool, tag = "2")]
     pub(super) has_preferences: bool,
 }
@@ -28,7 +29,7 @@ pub(super) struct Options {
 pub(super) struct Register {
     #[prost(string, tag = "1")]
     pub(super) version: String,
-    /// Name of its socket.
+    /// The name of the plugin's socket.
     #[prost(string, tag = "2")]
     pub(super) endpoint: String,
     #[prost(string, tag = "3")]
@@ -51,7 +52,7 @@ pub(super) struct Device {
     pub(super) health: String,
 }
 
-/// Asks to be told of a start, and within [`Allocate`].
+/// A list of device IDs: the request of `PreStartContainer`, and part of [`AllocateRequest`].
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Ids {
     #[prost(string, repeated, tag = "1")]
@@ -72,7 +73,7 @@ pub(super) struct Choice {
     pub(super) count: i32,
 }
 
-/// Devices by container: preferred, or to be allocated.
+/// Device IDs by container: the request of `Allocate` and the response of `GetPreferredAllocation`.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Allocate {
     #[prost(message, repeated, tag = "1")]
@@ -85,7 +86,7 @@ pub(super) struct Allocated {
     pub(super) containers: Vec<Gear>,
 }
 
-/// What a container needs for its devices.
+/// The changes that a container needs for its devices.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Gear {
     #[prost(map = "string, string", tag = "1")]

@@ -1,4 +1,4 @@
-//! Asks a plugin at its Unix socket. Main type: [`Socket`].
+//! A gRPC client for plugins on Unix sockets.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,27 +13,27 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 use tonic_prost::ProstCodec;
 
-/// How long an answer may take; upstream's number.
+/// The timeout of a call, as upstream.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Whoever listens at a socket, connected to when asked. Clones share the connection.
+/// A lazily connected client for one socket. Clones share the connection.
 #[derive(Clone, Debug)]
 pub struct Socket(Channel);
 
 impl Socket {
-    /// The one at this path.
+    /// Creates a client for the socket at `path`.
     pub fn at(path: PathBuf) -> Self {
-        // The address is not looked at: every connection is one to the socket.
+        // The URI is ignored. Every connection goes to the socket.
         Self(Endpoint::from_static("http://plugin").connect_with_connector_lazy(tower::service_fn(move |_| {
             let path = path.clone();
             async move { UnixStream::connect(path).await.map(TokioIo::new) }
         })))
     }
 
-    /// Asks once, by a method's path, as `/csi.v1.Node/NodeGetInfo`.
+    /// Calls a unary method by its path, such as `/csi.v1.Node/NodeGetInfo`.
     ///
     /// # Errors
-    /// What it says, or that it does not listen or answer.
+    /// Returns the plugin's error, or fails if it is unreachable or times out.
     pub async fn ask<Q, A>(&self, method: &'static str, question: Q) -> Result<A, Status>
     where
         Q: Message + Send + Sync + 'static,
@@ -49,7 +49,7 @@ impl Socket {
     }
 }
 
-/// A refusal as Go prints it.
+/// Formats a gRPC error like Go.
 pub fn refusal(status: &Status) -> String {
     format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
 }

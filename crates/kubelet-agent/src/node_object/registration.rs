@@ -1,5 +1,6 @@
-//! What a member's Node object and Lease say, as data. Main type: [`Registration`].
-//! Spec: <https://kubernetes.io/docs/concepts/architecture/nodes/>.
+//! Builds the Node object and Lease of a member.
+//!
+//! See <https://kubernetes.io/docs/concepts/architecture/nodes/>.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,39 +15,40 @@ use serde_json::{Map, Value, json};
 
 use super::super::host_facts;
 
-/// Annotation with the addresses that an operator gave the node, for who looks after it.
+/// The annotation that passes the configured node IPs to the cloud-controller-manager.
 const PROVIDED: &str = "alpha.kubernetes.io/provided-node-ip";
 
-/// Keeps pods away until a cloud-controller-manager has initialised the node.
+/// The taint that keeps pods off the node until a cloud-controller-manager has initialized it.
 const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 
-/// Facts of the member that the object tells.
+/// The member's data that the Node object publishes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Registration {
-    /// The member's id.
+    /// The member ID.
     pub id: String,
-    /// Labels given at join.
+    /// The labels given when the node joined.
     pub labels: BTreeMap<String, String>,
     /// Failure zone, or empty.
     pub zone: String,
-    /// Its pods' ranges, one a family.
+    /// The pod CIDRs, one per IP family.
     pub pod_ranges: Vec<IpNet>,
-    /// Where others reach it.
+    /// The node's IP addresses.
     pub addresses: Vec<IpAddr>,
-    /// What a cloud has to do with it.
+    /// Cloud provider settings.
     pub cloud: Cloud,
 }
 
-/// What an operator says of the cloud that a node is in. Upstream's flags: `--cloud-provider`, `--provider-id`, `--node-ip`.
+/// The node's cloud provider settings. They correspond to upstream's `--cloud-provider`, `--provider-id` and
+/// `--node-ip`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Cloud {
-    /// A cloud-controller-manager tells the node's addresses and labels.
+    /// Whether a cloud-controller-manager sets the node's addresses and labels.
     pub is_external: bool,
-    /// What the cloud calls the machine; may be empty.
+    /// The provider ID. May be empty.
     pub provider_id: String,
-    /// Addresses that the operator gave the node; none where it found its own.
+    /// The configured node IPs. Empty if they were detected automatically.
     pub node_ips: Vec<IpAddr>,
 }
 
@@ -58,7 +60,7 @@ impl Cloud {
     }
 }
 
-/// Labels that are ours to keep.
+/// Returns the labels that the kubelet owns.
 pub(super) fn labels(name: &str, registration: &Registration) -> BTreeMap<String, String> {
     let mut labels = registration.labels.clone();
     let mut set = |key: &str, value: &str| labels.insert(key.to_owned(), value.to_owned());
@@ -81,7 +83,7 @@ pub(super) fn pod_cidrs(node: &Value) -> Vec<String> {
     items(node, "/spec/podCIDRs").iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-/// The object of a node that registers.
+/// Builds the Node object for registration.
 pub(super) fn object(name: &str, registration: &Registration) -> Value {
     let cloud = &registration.cloud;
     let annotations = cloud.annotations().chain([(MEMBER_ID, registration.id.clone())]);
@@ -104,12 +106,12 @@ pub(super) fn object(name: &str, registration: &Registration) -> Value {
     })
 }
 
-/// A merge patch to what is ours; null where nothing differs.
+/// Returns a merge patch for the fields that the kubelet owns, or null if nothing differs.
 pub(super) fn difference(name: &str, registration: &Registration, node: &Value) -> Value {
     let wanted = labels(name, registration);
     let labels: Map<String, Value> = wanted
         .into_iter()
-        // Its cloud may know better, and has the last word.
+        // An external cloud provider owns the zone label.
         .filter(|(key, _)| !(registration.cloud.is_external && key == ZONE))
         .filter(|(key, value)| meta::label(node, key) != Some(value.as_str()))
         .map(|(key, value)| (key, value.into()))
@@ -137,12 +139,12 @@ pub(super) fn difference(name: &str, registration: &Registration, node: &Value) 
     }
     let mut spec = Map::new();
     let (known, ranges) = (pod_cidrs(node), ranges(registration));
-    // What is there stays; another family may follow.
+    // Existing CIDRs are immutable, but a second family can be added for dual-stack.
     if known.len() < ranges.len() && ranges.starts_with(&known) {
         spec.insert("podCIDR".into(), json!(ranges.first()));
         spec.insert("podCIDRs".into(), json!(ranges));
     }
-    // Once it is there it never changes.
+    // `providerID` is immutable once set.
     if !registration.cloud.provider_id.is_empty() && text(node, "/spec/providerID").is_empty() {
         spec.insert("providerID".into(), registration.cloud.provider_id.clone().into());
     }
@@ -152,7 +154,8 @@ pub(super) fn difference(name: &str, registration: &Registration, node: &Value) 
     if patch.is_empty() { Value::Null } else { patch.into() }
 }
 
-/// The node's addresses. Those that its cloud told stay; until then there are those that an operator gave it.
+/// Returns the node's addresses. With an external cloud provider, its addresses are kept; until it sets any, the
+/// configured node IPs are used.
 pub(super) fn addresses(name: &str, registration: &Registration, node: &Value) -> Value {
     let (cloud, told) = (&registration.cloud, items(node, "/status/addresses"));
     if cloud.is_external && (!told.is_empty() || cloud.node_ips.is_empty()) {
@@ -162,7 +165,7 @@ pub(super) fn addresses(name: &str, registration: &Registration, node: &Value) -
     internal.chain([json!({ "type": "Hostname", "address": name })]).collect()
 }
 
-/// What a renewal writes into a Lease.
+/// Returns the Lease spec for a renewal.
 pub(super) fn renewal(name: &str, duration: Duration, now: Timestamp) -> Value {
     json!({
         "holderIdentity": name,
@@ -199,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cloud_has_the_last_word_on_its_nodes() {
+    fn external_cloud_provider_owns_addresses_and_zone() {
         let cloud =
             Cloud { is_external: true, provider_id: "c://1".into(), node_ips: vec!["10.0.0.1".parse().unwrap()] };
         let of_cloud = Registration { cloud, ..registration() };
@@ -215,8 +218,8 @@ mod tests {
         assert_eq!(addresses("n1", &of_cloud, &node), node["status"]["addresses"]);
         assert_eq!(difference("n1", &of_cloud, &node), Value::Null);
         let found = Registration { cloud: Cloud { node_ips: Vec::new(), ..of_cloud.cloud }, ..registration() };
-        assert_eq!(addresses("n1", &found, &object("n1", &found)), json!([]), "its cloud has to tell them");
-        // It is no longer the cloud's, and what was said of it is taken back.
+        assert_eq!(addresses("n1", &found, &object("n1", &found)), json!([]), "the cloud provider must set the addresses");
+        // Without an external cloud provider, the annotation is removed.
         assert_eq!(
             difference("n1", &registration(), &node)["metadata"]["annotations"],
             json!({ CLOUD_PROVIDER: null })
@@ -224,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_users_set_stays_and_what_is_ours_comes_back() {
+    fn keeps_user_labels_and_restores_owned_ones() {
         let mut node = object("n1", &registration());
         assert_eq!(difference("n1", &registration(), &node), Value::Null);
         node["metadata"]["labels"]["mine"] = "x".into();

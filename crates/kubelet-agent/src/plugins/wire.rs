@@ -1,24 +1,25 @@
-//! The messages between a kubelet and whatever registers in its folder.
-//! Spec: <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/pluginregistration/v1/api.proto>.
+//! The messages of the plugin registration API.
+//!
+//! See <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/pluginregistration/v1/api.proto>.
 
 use prost::Message;
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Empty {}
 
-/// What a plugin says of itself.
+/// A plugin's `GetInfo` response.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Info {
-    /// What sort it is, as `CSIPlugin`.
+    /// The plugin type, such as `CSIPlugin`.
     #[prost(string, tag = "1")]
     pub kind: String,
-    /// Its name.
+    /// The plugin's name.
     #[prost(string, tag = "2")]
     pub name: String,
-    /// Its own socket; the one it registers at where it is empty.
+    /// The plugin's service socket. Empty means the registration socket.
     #[prost(string, tag = "3")]
     pub endpoint: String,
-    /// Versions of its interface.
+    /// The supported API versions.
     #[prost(string, repeated, tag = "4")]
     pub versions: Vec<String>,
 }

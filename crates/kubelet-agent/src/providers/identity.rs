@@ -1,5 +1,6 @@
-//! Whose pod an image is for, as programs are told that lend credentials to ServiceAccounts. Main type: [`Asker`].
-//! Spec: `tokenAttributes` of <https://kubernetes.io/docs/reference/config-api/kubelet-config.v1/>.
+//! The ServiceAccount identity that is passed to credential providers.
+//!
+//! See `tokenAttributes` in <https://kubernetes.io/docs/reference/config-api/kubelet-config.v1/>.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,7 +14,7 @@ use serde::Deserialize;
 
 use crate::volumes::tokens;
 
-/// A token is good for so long, in seconds: the API's default.
+/// The token lifetime in seconds. The API's default.
 const TOKEN_SECONDS: i64 = 3600;
 
 /// `tokenAttributes`.
@@ -21,43 +22,43 @@ const TOKEN_SECONDS: i64 = 3600;
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct TokenAttributes {
     pub(super) service_account_token_audience: String,
-    /// `ServiceAccount`, or `Token`: what answers are good for.
+    /// `ServiceAccount` or `Token`: the scope in which responses are valid.
     pub(super) cache_type: String,
     pub(super) require_service_account: Option<bool>,
     required_service_account_annotation_keys: Vec<String>,
     optional_service_account_annotation_keys: Vec<String>,
 }
 
-/// For whose pod an image is pulled.
+/// The pod on whose behalf an image is pulled.
 #[derive(Clone, Copy)]
 pub struct Asker<'a> {
-    /// The API, as the node.
+    /// An API client with the node's identity.
     pub api: &'a Api,
     /// The pod.
     pub pod: &'a PodRef,
-    /// Its ServiceAccount; empty where it has none, as pods of files.
+    /// The pod's ServiceAccount. Empty if it has none, as for static pods.
     pub service_account: &'a str,
 }
 
 impl std::fmt::Debug for Asker<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Asker").field("pod", self.pod).field("service_account", &self.service_account).finish()
+        f.debug_struct("PullIdentity").field("pod", self.pod).field("service_account", &self.service_account).finish()
     }
 }
 
-/// What a program may know of who asks.
+/// The account information that a provider may receive.
 pub(super) enum Found {
-    /// The pod has no account.
+    /// The pod has no service account.
     Nobody,
     Account {
-        /// Different for each account, and for what the program is told of it.
+        /// A cache key that covers the account and the annotations passed to the provider.
         key: String,
         annotations: BTreeMap<String, String>,
     },
 }
 
 impl Asker<'_> {
-    /// The pod's ServiceAccount.
+    /// Fetches the pod's ServiceAccount and the configured annotations.
     pub(super) async fn identity(&self, wanted: &TokenAttributes) -> io::Result<Found> {
         if self.service_account.is_empty() {
             return Ok(Found::Nobody);
@@ -80,7 +81,7 @@ impl Asker<'_> {
         Ok(Found::Account { key: format!("{} {annotations:?}", meta::uid(&account)), annotations })
     }
 
-    /// A token of it for this audience, bound to the pod.
+    /// Requests a token for `audience` that is bound to the pod.
     pub(super) async fn token(&self, audience: &str) -> io::Result<String> {
         let request = TokenRequest {
             key: String::new(),

@@ -1,4 +1,4 @@
-//! What pods refer to, while no voter answers; and pull secrets.
+//! Tests of referenced objects while no voter is reachable, and of pull secrets.
 
 use net_cluster::seal::SealKey;
 use serde_json::json;
@@ -6,7 +6,7 @@ use serde_json::json;
 use super::*;
 use node_api_testing::{Cluster, Line};
 
-/// A pod of this uid with the claim `c` and the ConfigMap `m`.
+/// Returns a pod with this UID that uses the claim `c` and the ConfigMap `m`.
 fn pod(uid: &str) -> Value {
     let container = json!({ "name": "c", "image": "i", "envFrom": [{ "configMapRef": { "name": "m" } }] });
     let volume = json!({ "name": "v", "persistentVolumeClaim": { "claimName": "c" } });
@@ -18,7 +18,7 @@ fn pod(uid: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_new_pod_waits_for_its_own_claims_and_an_old_one_keeps_those_last_known() {
+async fn new_pod_waits_for_claims_and_old_pod_uses_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
     let last_known = Arc::new(PodStore::open(dir.path().join("pods.sealed"), SealKey::from_bytes([1; 32])));
     let object = |kind: &str, more: Value| {
@@ -41,11 +41,11 @@ async fn a_new_pod_waits_for_its_own_claims_and_an_old_one_keeps_those_last_know
             .map(|one| one.map(|one| matches!(one, Reference::Found(_))))
     };
     assert_eq!(told("old"), [Some(true), Some(true), Some(true)]);
-    assert_eq!(told("new"), [Some(true), Some(false), None], "another claim may have been of that name");
+    assert_eq!(told("new"), [Some(true), Some(false), None], "the checkpointed claim may be a different one with the same name");
 }
 
 #[tokio::test]
-async fn only_services_that_the_nodes_pods_have_variables_for_are_written_down() {
+async fn checkpoints_only_services_that_local_pods_need() {
     let (cluster, dir, kind) = (Cluster::start().await, tempfile::tempdir().unwrap(), &api::kinds::service::SERVICE);
     for name in ["n", "n2"] {
         let metadata = json!({ "name": name });
@@ -71,7 +71,7 @@ async fn only_services_that_the_nodes_pods_have_variables_for_are_written_down()
 }
 
 #[test]
-fn pull_secrets_of_both_types_are_read() {
+fn reads_both_pull_secret_types() {
     let encode = |text: &str| base64::engine::general_purpose::STANDARD.encode(text);
     let auths = json!({ "ghcr.io": { "username": "you", "password": "p" } });
     let whole = encode(&json!({ "auths": auths }).to_string());

@@ -1,4 +1,4 @@
-//! Files that variables of containers come from. Main function: [`read`]; what they mean is decided by [`kubelet::env::file`].
+//! Reads a container's env files. `kubelet-core` parses them.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -8,7 +8,7 @@ use tracing::debug;
 
 use crate::volumes::beneath::read_within;
 
-/// Reads all of them.
+/// Reads all the given files.
 pub(super) async fn read(files: Vec<EnvFile>) -> EnvFiles {
     let all = move || files.into_iter().map(|file| (file.clone(), text(&file))).collect();
     EnvFiles(tokio::task::spawn_blocking(all).await.unwrap_or_default())
@@ -19,7 +19,7 @@ fn text(file: &EnvFile) -> FileText {
         Ok(bytes) => FileText::Read(String::from_utf8_lossy(&bytes).into_owned()),
         Err(error) if error.kind() == ErrorKind::NotFound => FileText::Missing,
         Err(error) => {
-            debug!(root = %file.root.display(), path = file.path, %error, "variables not read");
+            debug!(root = %file.root.display(), path = file.path, %error, "cannot read an env file");
             FileText::Unreadable
         }
     }

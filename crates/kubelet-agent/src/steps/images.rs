@@ -1,4 +1,6 @@
-//! Volumes that are images. Spec: <https://kubernetes.io/docs/tasks/configure-pod-container/image-volumes/>.
+//! Image volumes.
+//!
+//! See <https://kubernetes.io/docs/tasks/configure-pod-container/image-volumes/>.
 
 use std::path::Path;
 
@@ -9,7 +11,7 @@ use super::{Failure, Steps};
 use crate::volumes::mounts::{blocking, is_mounted};
 
 impl Steps<'_> {
-    /// Mounts those that are not mounted yet.
+    /// Mounts the image volumes that are not mounted yet.
     pub(super) async fn show_images(&self, set: &VolumeSet) -> Result<(), Failure> {
         for volume in &set.volumes {
             let Source::Image { reference, policy, secrets } = &volume.source else { continue };
@@ -42,7 +44,7 @@ impl Steps<'_> {
         Ok(self.kubelet.runtime.mount_image(reference, &key, &volume.path, self.users().await?.as_ref()).await?)
     }
 
-    /// Whether an image is here that this pod may have as it is.
+    /// Returns whether the image is present and this pod may use it without a pull.
     async fn may_use(&self, reference: &str, policy: &str, secrets: &[String]) -> Result<bool, Failure> {
         let Some(image) = self.kubelet.runtime.image(reference).await?.filter(|_| policy != "Always") else {
             return Ok(false);
@@ -51,7 +53,7 @@ impl Steps<'_> {
         Ok(self.kubelet.pulled.is_lent(reference, &image.into(), &has))
     }
 
-    /// The runtime keeps what is shown until it is told otherwise.
+    /// Releases the pod's image volumes, which the runtime retains until then.
     pub(super) async fn release_images(&self, pod: &Path) -> Result<(), Failure> {
         let Ok(mut folders) = tokio::fs::read_dir(pod.join(IMAGES)).await else { return Ok(()) };
         while let Some(folder) = folders.next_entry().await? {

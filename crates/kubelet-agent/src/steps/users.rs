@@ -1,4 +1,4 @@
-//! Users of a pod's own (`hostUsers: false`), for the steps that have to know them.
+//! User namespace support (`hostUsers: false`) for the steps that need it.
 
 use kubelet::model::Pod;
 use runtime::Users;
@@ -6,11 +6,11 @@ use runtime::Users;
 use super::{Failure, Steps};
 use crate::volumes::mounts::blocking;
 
-/// Said of a pod that wants users of its own; upstream's words for a runtime that has none to give.
+/// Upstream's error for a runtime without user namespace support.
 const NO_USERS: &str = "can't set `spec.hostUsers: false`, runtime does not support user namespaces";
 
 impl Steps<'_> {
-    /// The pod's own users; `None` where it has the host's.
+    /// Returns the pod's user namespace, or `None` if it uses the host's.
     pub(super) async fn users(&self) -> Result<Option<Users>, Failure> {
         let pod = self.kubelet.pod(&self.worker.uid).and_then(|pod| Pod::read(&pod).ok());
         if pod.is_none_or(|pod| pod.spec.host_users != Some(false)) {
@@ -24,13 +24,14 @@ impl Steps<'_> {
         Ok(Some(blocking(move || kubelet.users.of(&uid, count)).await?))
     }
 
-    /// Gives the pod a network, which belongs to its own users where it has them: so they may change its settings.
+    /// Attaches the pod's network. If the pod has a user namespace, that owns the network namespace, so the pod can
+    /// change its settings.
     pub(super) async fn attach_network(&self) -> Result<net_pod::pod::Attachment, Failure> {
         let (network, uid) = (self.network()?, &self.worker.uid);
         let Some(users) = self.users().await? else { return Ok(network.attach(uid, None).await?) };
         let held = self.kubelet.runtime.own_network(&users).await?;
         let attached = network.attach(uid, Some(&held.namespace("net"))).await;
-        // Waits for a process to end.
+        // Dropping waits for a process to exit.
         blocking(move || {
             drop(held);
             Ok(())

@@ -1,4 +1,4 @@
-//! What a container left to say: the file for its last words, and its log. Main functions: [`last_words`], [`remove_log`].
+//! Reads a container's termination message and removes its logs.
 
 use std::fs;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -10,10 +10,10 @@ use runtime::log::Entry;
 
 use super::super::volumes::mounts::blocking;
 
-/// How much of a log's end is looked at for last words: [`LOG_LINES_MAX`] lines of some length each.
+/// How much of a log's tail is read for a termination message. It leaves space for [`LOG_LINES_MAX`] long lines.
 const LOG_TAIL_BYTES: u64 = 64 << 10;
 
-/// Removes a container's log and the files it was rotated into.
+/// Removes a container's log and its rotated files.
 pub(super) fn remove_log(log: &Path) -> io::Result<()> {
     let (Some(folder), Some(name)) = (log.parent(), log.file_name().and_then(|name| name.to_str())) else {
         return Ok(());
@@ -29,12 +29,12 @@ pub(super) fn remove_log(log: &Path) -> io::Result<()> {
             fs::remove_file(entry.path())?;
         }
     }
-    // The last attempt's takes the folder along.
+    // The directory is empty, and so is removed, only after the last attempt.
     let _ = fs::remove_dir(folder);
     Ok(())
 }
 
-/// What a container left to say: the start of its file, else the end of its log.
+/// Returns the start of the termination message file, or the tail of the log if the file is empty.
 pub(super) async fn last_words(file: PathBuf, bytes_max: usize, log: Option<PathBuf>) -> Outcome {
     let read = blocking(move || {
         let said = file_start(&file, bytes_max)?;
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn last_words_are_the_file_or_the_logs_end() {
+    async fn message_comes_from_file_or_log_tail() {
         let dir = tempfile::tempdir().unwrap();
         let (file, log) = (dir.path().join("words"), dir.path().join("0.log"));
         let check = async |max: usize, with_log: bool, expect: &str| {
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_goes_with_what_it_was_rotated_into() {
+    fn removes_log_with_rotated_files() {
         let dir = tempfile::tempdir().unwrap();
         let folder = dir.path().join("web");
         fs::create_dir(&folder).unwrap();

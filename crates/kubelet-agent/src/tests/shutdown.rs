@@ -1,4 +1,4 @@
-//! A machine that goes down waits for its pods. logind's part is played here.
+//! Tests graceful node shutdown against a fake logind.
 
 use std::io::Read;
 use std::os::unix::net::UnixStream;
@@ -12,7 +12,7 @@ use zbus::{Guid, OwnedFd};
 use super::*;
 use crate::shutdown::watch;
 
-/// Hands out locks; the other end of each tells when it is let go.
+/// Hands out inhibitor locks. The other end of each socket shows when the lock is released.
 struct Logind(mpsc::Sender<UnixStream>);
 
 #[zbus::interface(name = "org.freedesktop.login1.Manager")]
@@ -34,7 +34,7 @@ impl Logind {
 }
 
 #[tokio::test]
-async fn a_machine_that_goes_down_waits_for_its_pods() {
+async fn shutdown_waits_for_pods() {
     const LOGIND: &str = "/org/freedesktop/login1";
     let (given, mut locks) = mpsc::channel(1);
     let (one, other) = UnixStream::pair().unwrap();
@@ -48,7 +48,7 @@ async fn a_machine_that_goes_down_waits_for_its_pods() {
     let kubelet = node.kubelet.kubelet.clone();
     let periods = Config::read("shutdownGracePeriod: 30s\nshutdownGracePeriodCriticalPods: 10s").0.shutdown;
     let watching = tokio::spawn(async move { watch(&kubelet, &bus, &periods).await.to_string() });
-    let mut lock = timeout(PATIENCE, locks.recv()).await.expect("in time").expect("the machine is held back");
+    let mut lock = timeout(PATIENCE, locks.recv()).await.expect("in time").expect("the inhibitor lock is taken");
 
     let emitter = SignalEmitter::new(&server, LOGIND).unwrap();
     Logind::prepare_for_shutdown(&emitter, true).await.unwrap();
@@ -58,12 +58,12 @@ async fn a_machine_that_goes_down_waits_for_its_pods() {
     let disrupted = api::condition::of(&pod, "DisruptionTarget").expect("a condition");
     assert_eq!(text(disrupted, "/reason"), "TerminationByKubelet");
     let released = tokio::task::spawn_blocking(move || lock.read(&mut [0]));
-    assert_eq!(released.await.unwrap().unwrap(), 0, "the machine goes on");
+    assert_eq!(released.await.unwrap().unwrap(), 0, "the inhibitor lock is released");
 
     node.create("late", "serve", Value::Null).await;
     let late = node.until("late", |pod| phase(pod) == "Failed").await.unwrap();
     assert_eq!(text(&late, "/status/reason"), "NodeShutdown");
     Logind::prepare_for_shutdown(&emitter, false).await.unwrap();
-    timeout(PATIENCE, locks.recv()).await.expect("in time").expect("it is held back again");
+    timeout(PATIENCE, locks.recv()).await.expect("in time").expect("the inhibitor lock is taken again");
     watching.abort();
 }

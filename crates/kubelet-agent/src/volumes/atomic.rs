@@ -1,6 +1,7 @@
-//! Files of a volume that change all at once, as upstream's atomic writer does it: into a new folder `..<time>`, to which the
-//! link `..data` is swapped; each first element of a path is a link to `..data/<element>`. Main function: [`write()`].
-//! Spec: <https://pkg.go.dev/k8s.io/kubernetes/pkg/volume/util#AtomicWriter>.
+//! Updates a volume's files atomically, like upstream's atomic writer. Files go into a new directory `..<time>`, and
+//! then the symlink `..data` is switched to it. Each top-level path is a symlink to `..data/<element>`.
+//!
+//! See <https://pkg.go.dev/k8s.io/kubernetes/pkg/volume/util#AtomicWriter>.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, OpenOptions};
@@ -10,16 +11,16 @@ use std::path::{Component, Path};
 
 use super::Payload;
 
-/// The link that is swapped.
+/// The symlink to the current data directory.
 pub const DATA: &str = "..data";
 
-/// The link before it is swapped in.
+/// The temporary symlink that is renamed to `..data`.
 const NEXT: &str = "..data_tmp";
 
-/// Writes files into a volume's folder; nothing changes where they are there already. Blocks.
+/// Writes files into a volume's directory, unless they are already up to date. Blocking.
 ///
 /// # Errors
-/// What the disk says; what was there before stays.
+/// Returns the I/O error. The previous contents are kept.
 pub fn write(root: &Path, files: &[Payload], group: Option<u32>) -> io::Result<()> {
     files.iter().try_for_each(|file| check(&file.path))?;
     let old = fs::read_link(root.join(DATA)).ok();
@@ -38,7 +39,7 @@ pub fn write(root: &Path, files: &[Payload], group: Option<u32>) -> io::Result<(
     fs::rename(&next, root.join(DATA))?;
     link_all(root, files)?;
     match old {
-        // Only a folder of ours, right here.
+        // Remove the old target only if it is directly inside the volume.
         Some(old) if old.components().count() == 1 => fs::remove_dir_all(root.join(old)).or_else(gone),
         _ => Ok(()),
     }
@@ -52,7 +53,7 @@ fn forget(path: &Path) -> io::Result<()> {
     fs::remove_file(path).or_else(gone)
 }
 
-/// A relative path of plain names, none of which could be taken for ours.
+/// Checks that a path is relative, has only normal components, and cannot collide with the `..` entries.
 fn check(path: &str) -> io::Result<()> {
     let parts = Path::new(path).components();
     let plain = parts.clone().all(|part| matches!(part, Component::Normal(_))) && parts.clone().next().is_some();
@@ -62,7 +63,7 @@ fn check(path: &str) -> io::Result<()> {
     }
 }
 
-/// Whether a file is there as wanted.
+/// Returns whether a file already has the desired contents and mode.
 fn same(root: &Path, file: &Payload, group: Option<u32>) -> bool {
     let path = root.join(DATA).join(&file.path);
     let Ok(known) = fs::metadata(&path) else { return false };
@@ -72,7 +73,7 @@ fn same(root: &Path, file: &Payload, group: Option<u32>) -> bool {
         && fs::read(&path).is_ok_and(|bytes| bytes == file.bytes)
 }
 
-/// Files below a folder, links not followed.
+/// Counts the files under a directory without following symlinks.
 fn count(folder: &Path) -> io::Result<usize> {
     let mut files = 0;
     for entry in fs::read_dir(folder)? {
@@ -82,7 +83,7 @@ fn count(folder: &Path) -> io::Result<usize> {
     Ok(files)
 }
 
-/// The group reads what it owns.
+/// Returns a file's mode. With `fsGroup`, it is readable by the group.
 fn mode(file: &Payload, group: Option<u32>) -> u32 {
     if group.is_some() { file.mode | 0o440 } else { file.mode }
 }
@@ -117,7 +118,7 @@ fn write_one(folder: &Path, file: &Payload, group: Option<u32>) -> io::Result<()
     to.set_permissions(fs::Permissions::from_mode(mode(file, group)))
 }
 
-/// The names people see, and no others.
+/// Creates the user-visible symlinks and removes stale ones.
 fn link_all(root: &Path, files: &[Payload]) -> io::Result<()> {
     let wanted: BTreeSet<&str> = files.iter().filter_map(|file| file.path.split('/').next()).collect();
     for name in &wanted {
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn files_change_all_at_once_and_stay_where_they_are_the_same() {
+    fn updates_atomically_and_skips_unchanged_files() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path();
         let points = || fs::read_link(root.join(DATA)).unwrap();
@@ -167,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn no_path_leads_out() {
+    fn rejects_path_traversal() {
         let dir = tempfile::tempdir().unwrap();
         for path in ["/etc/passwd", "../x", "a/../../x", "", "..data/x"] {
             assert!(write(dir.path(), &[file(path, "")], None).is_err(), "{path}");

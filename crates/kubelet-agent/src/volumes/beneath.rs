@@ -1,5 +1,5 @@
-//! Files and folders within a folder that containers can write to: opened step by step, so that no link leads out.
-//! Main functions: [`find_or_make`], [`open_file`], [`read_within`]. See `openat2(2)`.
+//! Safe path resolution inside directories that containers can write to, so that no symlink leads outside. See
+//! `openat2(2)`.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -11,15 +11,14 @@ use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::sys::stat::{Mode, mkdirat};
 
-/// Folders of a path; the kernel's own bound of a path's length allows no more.
+/// Maximum number of path components. The kernel's path length limit allows no more.
 const DEPTH_MAX: usize = 2048;
 
-/// What a relative path leads to below `root`: opened by its place alone (`O_PATH`), for whoever must not be led elsewhere
-/// afterwards. Folders that are missing are made, as open as `root`: who may write there may write here. Links are followed
-/// only while they stay below `root`.
+/// Opens a relative path under `root` with `O_PATH`, so that the caller cannot be redirected afterwards. Missing
+/// directories are created with the mode of `root`. Symlinks are followed only while they stay under `root`.
 ///
 /// # Errors
-/// Where the path leads out of `root` (`EXDEV`), or the disk refuses.
+/// Fails with `EXDEV` if the path escapes `root`, or with another I/O error.
 pub fn find_or_make(root: &Path, path: &Path) -> io::Result<OwnedFd> {
     let parts: Vec<_> = path.components().take(DEPTH_MAX).collect();
     if !parts.iter().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {
@@ -54,31 +53,31 @@ pub fn find_or_make(root: &Path, path: &Path) -> io::Result<OwnedFd> {
     Ok(found)
 }
 
-/// Opens a file below `root` for reading.
+/// Opens a file under `root` for reading.
 ///
 /// # Errors
-/// Where there is none, or its path leads out of `root` (`EXDEV`).
+/// Fails if the file does not exist, or with `EXDEV` if the path escapes `root`.
 pub fn open_file(root: &Path, path: &Path) -> io::Result<File> {
     let how = OpenHow::new().flags(OFlag::O_RDONLY | OFlag::O_CLOEXEC | OFlag::O_NONBLOCK);
     let how = how.resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_MAGICLINKS);
     Ok(openat2(File::open(root)?.as_fd(), path, how)?.into())
 }
 
-/// Reads a file of a volume to which `root` is the whole world: links lead to where they would in a container that had it at `/`.
+/// Reads a file, resolving its path and any symlinks as if `root` were `/`.
 ///
 /// # Errors
-/// Where there is none, it is no file or has more than `bytes_max`.
+/// Fails if the file is missing, is not a regular file, or is larger than `bytes_max`.
 pub fn read_within(root: &Path, path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
     let how = OpenHow::new().flags(OFlag::O_RDONLY | OFlag::O_CLOEXEC | OFlag::O_NONBLOCK | OFlag::O_NOCTTY);
     let how = how.resolve(ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS);
     let file = File::from(openat2(File::open(root)?.as_fd(), path, how)?);
     if !file.metadata()?.is_file() {
-        return Err(io::Error::other("it is no file"));
+        return Err(io::Error::other("not a regular file"));
     }
     let mut bytes = Vec::new();
     let most = u64::try_from(bytes_max).unwrap_or(u64::MAX);
     if file.take(most.saturating_add(1)).read_to_end(&mut bytes)? > bytes_max {
-        return Err(io::Error::other(format!("it has more than {bytes_max} bytes")));
+        return Err(io::Error::other(format!("the file is larger than {bytes_max} bytes")));
     }
     Ok(bytes)
 }
@@ -100,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_are_made_and_links_lead_nowhere_out() {
+    fn creates_dirs_and_rejects_escaping_symlinks() {
         let dir = tempfile::tempdir().unwrap();
         let (root, outside) = (dir.path().join("root"), dir.path().join("outside"));
         std::fs::create_dir(&root).unwrap();
@@ -120,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_is_the_whole_world_of_its_files() {
+    fn resolves_symlinks_inside_the_volume() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().join("root");
         std::fs::create_dir_all(root.join("etc")).unwrap();

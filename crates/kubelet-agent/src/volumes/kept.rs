@@ -1,7 +1,10 @@
-//! Folders that outlive their pods: made, given to a group, removed. Main functions: [`prepare`], [`remove`].
-//! Spec: <https://kubernetes.io/docs/tasks/configure-pod-container/security-context/#configure-volume-permission-and-ownership-change-policy-for-pods>.
+//! Local persistent volume directories: creates them, applies `fsGroup`, and removes them.
 //!
-//! Containers may write to them meanwhile: every folder is opened from the root of the volume, through no link.
+//! Containers may write to them concurrently, so every directory is opened from the volume's root without following
+//! symlinks.
+//!
+//! See
+//! <https://kubernetes.io/docs/tasks/configure-pod-container/security-context/#configure-volume-permission-and-ownership-change-policy-for-pods>.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,28 +18,28 @@ use nix::sys::stat::{Mode, fchmod};
 
 use super::{OPEN, folder};
 
-/// Bits that a file of the group's has.
+/// Mode bits that `fsGroup` adds to files.
 const FILE: u32 = 0o660;
 
-/// Bits that a folder of the group's has.
+/// Mode bits that `fsGroup` adds to directories.
 const FOLDER: u32 = 0o2770;
 
-/// Folder of the node's own volumes: nobody else walks into it.
+/// Mode of the parent directory of the node's volumes, which only root may enter.
 const VOLUMES: u32 = 0o700;
 
 const MISSING: &str =
     "the volume's data is missing on this node. Restore the directory, or create it to start with an empty volume";
 
-/// Makes a volume's folder where that is wanted, and gives it with all that is in it to a group, once for each pod: `marker`
-/// is a folder of the pod's that is there afterwards. Blocks.
+/// Creates a volume's directory if `create` is set, and applies `fsGroup` recursively. This happens once per pod:
+/// `marker` is a directory in the pod's directory that is created afterwards. Blocking.
 ///
 /// # Errors
-/// Where there is no such folder, or the disk refuses.
+/// Fails if the volume's directory does not exist, or on an I/O error.
 pub fn prepare(path: &Path, marker: &Path, make: bool, root_only: bool, group: Option<u32>) -> io::Result<()> {
     if marker.is_dir() && path.is_dir() {
         return Ok(());
     }
-    // If this pod has had the directory before, it was lost.
+    // If the marker exists, this pod used the directory before and its data was lost.
     if make && !marker.is_dir() {
         path.parent().map_or(Ok(()), |parent| folder(parent, VOLUMES))?;
         folder(path, OPEN)?;
@@ -57,10 +60,10 @@ pub fn prepare(path: &Path, marker: &Path, make: bool, root_only: bool, group: O
     folder(marker, OPEN)
 }
 
-/// Removes a volume with all that is in it; that there is none is as good. Blocks.
+/// Removes a volume and its contents. Succeeds if it does not exist. Blocking.
 ///
 /// # Errors
-/// What the disk says.
+/// Returns the I/O error.
 pub fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -68,7 +71,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Gives all below a folder to a group, the folder itself last: where it is the group's, all is.
+/// Applies `fsGroup` recursively. The root is changed last, so its group shows that the whole tree is done.
 fn give(root: &Path, group: u32) -> io::Result<()> {
     let top = fs::OpenOptions::new().read(true).custom_flags(OFlag::O_DIRECTORY.bits()).open(root)?;
     let mut waiting = vec![PathBuf::from(".")];
@@ -78,10 +81,10 @@ fn give(root: &Path, group: u32) -> io::Result<()> {
     own(&top, Path::new("."), group, FOLDER)
 }
 
-/// Gives what is right in a folder to a group; its folders wait for theirs.
+/// Applies `fsGroup` to a directory's entries and queues its subdirectories.
 fn give_entries(top: &File, at: &Path, group: u32, waiting: &mut Vec<PathBuf>) -> io::Result<()> {
     let Some(dir) = gone(open(top, at, OFlag::O_DIRECTORY))? else { return Ok(()) };
-    // Leads to this very folder, whatever its path means by now.
+    // This path refers to the open directory, even if it was renamed.
     let opened = PathBuf::from(format!("/proc/self/fd/{}", dir.as_raw_fd()));
     for entry in fs::read_dir(&opened)? {
         let entry = entry?;
@@ -92,7 +95,7 @@ fn give_entries(top: &File, at: &Path, group: u32, waiting: &mut Vec<PathBuf>) -
                 waiting.push(path);
             }
             Some(kind) if kind.is_file() => own(top, &path, group, FILE)?,
-            // Links, pipes, devices and sockets have no bits that matter here.
+            // The mode of symlinks, pipes, devices and sockets does not matter here.
             Some(_) => _ = gone(lchown(opened.join(entry.file_name()), None, Some(group)))?,
             None => {}
         }
@@ -100,7 +103,7 @@ fn give_entries(top: &File, at: &Path, group: u32, waiting: &mut Vec<PathBuf>) -
     Ok(())
 }
 
-/// Gives one file or folder to a group.
+/// Applies `fsGroup` to one file or directory.
 fn own(top: &File, path: &Path, group: u32, bits: u32) -> io::Result<()> {
     let Some(file) = gone(open(top, path, OFlag::O_NONBLOCK))? else { return Ok(()) };
     fchown(&file, None, Some(group))?;
@@ -114,7 +117,7 @@ fn open(top: &File, path: &Path, flags: OFlag) -> io::Result<File> {
     Ok(openat2(top.as_fd(), path, how)?.into())
 }
 
-/// What has gone meanwhile, or is another thing by now, is nobody's.
+/// Maps the errors of an entry that was removed or replaced meanwhile to `None`.
 fn gone<T>(found: io::Result<T>) -> io::Result<Option<T>> {
     let is_gone = |error: &io::Error| {
         let code = error.raw_os_error().map(Errno::from_raw);
@@ -130,7 +133,7 @@ fn gone<T>(found: io::Result<T>) -> io::Result<Option<T>> {
 mod tests {
     use super::*;
 
-    /// Another group than the one files have at first.
+    /// A group that the files do not have initially.
     const GROUP: u32 = 4711;
 
     fn facts(path: &Path) -> (u32, u32) {
@@ -139,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_is_kept_is_the_groups_and_nothing_outside() {
+    fn applies_fs_group_only_inside_volume() {
         assert!(nix::unistd::geteuid().is_root(), "this test needs root to change the owner of files");
         let dir = tempfile::tempdir().unwrap();
         let (root, marker, outside) = (dir.path().join("v/pvc"), dir.path().join("marker"), dir.path().join("outside"));
@@ -152,7 +155,7 @@ mod tests {
         fs::set_permissions(root.join("a/b/file"), fs::Permissions::from_mode(0o600)).unwrap();
         std::os::unix::fs::symlink(&outside, root.join("a/out")).unwrap();
         prepare(&root, &marker, true, false, Some(GROUP)).unwrap();
-        assert_ne!(facts(&root.join("a")).0, GROUP, "this pod has been given it already");
+        assert_ne!(facts(&root.join("a")).0, GROUP, "fsGroup is applied only once per pod");
         fs::remove_dir(&marker).unwrap();
         prepare(&root, &marker, true, false, Some(GROUP)).unwrap();
         assert_eq!(facts(&root.join("a/b/file")), (GROUP, 0o660));
@@ -165,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_said_unless_it_is_made() {
+    fn missing_dir_is_an_error_unless_created() {
         let dir = tempfile::tempdir().unwrap();
         let (path, marker) = (dir.path().join("none"), dir.path().join("marker"));
         let error = prepare(&path, &marker, false, false, None).unwrap_err();

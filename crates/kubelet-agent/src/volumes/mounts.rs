@@ -1,4 +1,4 @@
-//! Mounts below a pod's folder: tmpfs, and taking away whatever is mounted there. Main functions: [`tmpfs`], [`unmount_below`].
+//! Mount helpers for pod directories: tmpfs, hugetlbfs, shared propagation and recursive unmounting.
 
 use std::fs;
 use std::io;
@@ -9,13 +9,13 @@ use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use tracing::debug;
 
-/// Rounds of unmounting: what is mounted over a mount shows only once that is gone.
+/// Maximum unmount passes. A mount that is hidden under another appears only after that one is removed.
 const ROUNDS_MAX: usize = 8;
 
-/// Mounts a tmpfs on a folder, unless one is there. Where the system does not let us, the folder itself serves.
+/// Mounts a tmpfs unless one is already mounted. If mounting is not permitted, the plain directory is used.
 ///
 /// # Errors
-/// What the system says, but for a refusal.
+/// Returns any OS error other than `EPERM`.
 pub fn tmpfs(path: &Path, size_bytes_max: Option<i64>, mode: u32) -> io::Result<()> {
     if is_file_system(path)? {
         return Ok(());
@@ -26,17 +26,17 @@ pub fn tmpfs(path: &Path, size_bytes_max: Option<i64>, mode: u32) -> io::Result<
     }
     match mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, Some(options.as_str())) {
         Err(Errno::EPERM) => {
-            debug!(path = %path.display(), "no tmpfs is permitted here; the volume is on disk");
+            debug!(path = %path.display(), "mounting a tmpfs is not permitted; the volume is on disk");
             Ok(())
         }
         mounted => Ok(mounted?),
     }
 }
 
-/// Mounts a file system on a folder whose files are in pages of so many bytes, unless one is there.
+/// Mounts a hugetlbfs with the given page size in bytes, unless one is already mounted.
 ///
 /// # Errors
-/// What the system says: it may have no pages of this size.
+/// Returns the OS error, for example if the page size is not available.
 pub fn huge_pages(path: &Path, size: u64, mode: u32) -> io::Result<()> {
     if is_file_system(path)? {
         return Ok(());
@@ -46,23 +46,23 @@ pub fn huge_pages(path: &Path, size: u64, mode: u32) -> io::Result<()> {
     Ok(mount(Some("nodev"), path, Some("hugetlbfs"), flags, Some(options.as_str()))?)
 }
 
-/// Whether a folder is the root of a file system other than its parent's, as tmpfs always is.
+/// Returns whether a directory is on a different filesystem than its parent, as a tmpfs always is.
 fn is_file_system(path: &Path) -> io::Result<bool> {
     let device = |path: &Path| Ok::<_, io::Error>(fs::symlink_metadata(path)?.dev());
     Ok(device(path)? != device(&path.join(".."))?)
 }
 
-/// Has what is mounted below a folder within containers seen outside, and the other way round (`MS_SHARED`). Most systems have all
-/// their mounts so; where that is not the case the folder becomes a mount of its own.
+/// Makes a directory a shared mount (`MS_SHARED`), so that mounts propagate between containers and the host. On most
+/// systems it already is. Otherwise it is bind-mounted onto itself first.
 ///
 /// # Errors
-/// What the system says.
+/// Returns the OS error.
 pub fn share(folder: &Path) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     let folder = fs::canonicalize(folder)?;
     let table = fs::read("/proc/self/mountinfo")?;
     let mounts = table.split(|byte| *byte == b'\n').filter_map(|line| Some((point(line)?, is_shared(line))));
-    // Of those in one place, the last one is seen.
+    // Of several mounts at the same path, the last one is visible.
     let around = mounts.filter(|(at, _)| folder.starts_with(at)).max_by_key(|(at, _)| at.as_os_str().len());
     let none: Option<&str> = None;
     match around {
@@ -73,18 +73,18 @@ pub fn share(folder: &Path) -> io::Result<()> {
     Ok(mount(none, &folder, none, MsFlags::MS_SHARED | MsFlags::MS_REC, none)?)
 }
 
-/// Among the fields from the seventh to a lonely dash.
+/// Checks the optional fields of a mountinfo line, from the seventh field up to the `-` separator.
 fn is_shared(line: &[u8]) -> bool {
     let fields = line.split(|byte| *byte == b' ').skip(6);
     fields.take_while(|field| *field != b"-").any(|field| field.starts_with(b"shared:"))
 }
 
-/// Unmounts all below a folder, the folder itself included.
+/// Unmounts everything at or under a directory.
 ///
 /// # Errors
-/// Where something stays mounted.
+/// Fails if something stays mounted.
 pub fn unmount_below(folder: &Path) -> io::Result<()> {
-    // The system tells of mounts by paths without links.
+    // The mount table contains canonical paths.
     let folder = match fs::canonicalize(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         folder => folder?,
@@ -96,7 +96,7 @@ pub fn unmount_below(folder: &Path) -> io::Result<()> {
         if found.is_empty() {
             return Ok(());
         }
-        // The deepest first.
+        // Unmount the deepest first.
         found.sort_by_key(|at| std::cmp::Reverse(at.as_os_str().len()));
         for at in found {
             match umount2(&at, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
@@ -106,15 +106,15 @@ pub fn unmount_below(folder: &Path) -> io::Result<()> {
         }
     }
     match mounted()?.first() {
-        Some(at) => Err(io::Error::other(format!("{} stays mounted", at.display()))),
+        Some(at) => Err(io::Error::other(format!("{} is still mounted", at.display()))),
         None => Ok(()),
     }
 }
 
-/// Whether something is mounted on a folder; on one that is not there is nothing.
+/// Returns whether a path is a mount point. A missing path is not.
 ///
 /// # Errors
-/// What the system says.
+/// Returns the OS error.
 pub fn is_mounted(folder: &Path) -> io::Result<bool> {
     match fs::canonicalize(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
@@ -122,12 +122,12 @@ pub fn is_mounted(folder: &Path) -> io::Result<bool> {
     }
 }
 
-/// All mount points.
+/// Returns all mount points.
 fn points() -> io::Result<Vec<PathBuf>> {
     Ok(fs::read("/proc/self/mountinfo")?.split(|byte| *byte == b'\n').filter_map(point).collect())
 }
 
-/// The fifth field; blanks in it are written as octal numbers.
+/// Parses the fifth field of a mountinfo line, in which whitespace is octal-escaped.
 fn point(line: &[u8]) -> Option<PathBuf> {
     let field = line.split(|byte| *byte == b' ').nth(4)?;
     let mut path = Vec::with_capacity(field.len());
@@ -151,10 +151,10 @@ fn point(line: &[u8]) -> Option<PathBuf> {
     Some(PathBuf::from(std::ffi::OsStr::from_bytes(&path)))
 }
 
-/// Runs what may wait for the disk on a thread for such things.
+/// Runs blocking I/O on the blocking thread pool.
 ///
 /// # Errors
-/// Its error's text.
+/// Returns the error's message.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, String> {
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => done.map_err(|error| error.to_string()),
@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mount_points_are_read_with_their_blanks() {
+    fn parses_escaped_mount_points() {
         let check = |line: &str, expect: Option<&str>| assert_eq!(point(line.as_bytes()), expect.map(PathBuf::from));
         check("36 35 98:0 / /mnt/a\\040b rw shared:1 - ext3 /dev/root rw", Some("/mnt/a b"));
         check("36 35 98:0 / /mnt\\x rw - a b c", Some("/mnt\\x"));
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_mounted_below_a_new_folder() {
+    fn new_dir_has_no_mounts() {
         let dir = tempfile::tempdir().unwrap();
         unmount_below(dir.path()).unwrap();
         if tmpfs(&dir.path().join("no"), None, 0o700).is_err() {
@@ -185,7 +185,7 @@ mod tests {
             let mounts = || points().unwrap().into_iter().filter(|point| *point == folder).count();
             let once = mounts();
             tmpfs(&folder, Some(4096), 0o777).unwrap();
-            assert_eq!(mounts(), once, "what is there serves");
+            assert_eq!(mounts(), once, "the existing mount is reused");
             unmount_below(dir.path()).unwrap();
             assert!(!points().unwrap().contains(&folder));
         }

@@ -1,4 +1,4 @@
-//! Folders of NFS servers, mounted by the host's own program. Main function: [`mount`]. See `nfs(5)`.
+//! Mounts NFS exports with the host's `mount.nfs`. See `nfs(5)`.
 
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
@@ -9,20 +9,20 @@ use tokio::time::timeout;
 
 use super::{OPEN, folder, mounts, mounts::blocking};
 
-/// The program, and the packages that have it.
+/// The mount helper, and the packages that provide it.
 const PROGRAM: &str = "mount.nfs";
 const PACKAGES: &str = "install nfs-common (Debian, Ubuntu) or nfs-utils (others)";
 
-/// Where it is looked for beside `PATH`, which often lacks them.
+/// Directories to search in addition to `PATH`, which often omits them.
 const PLACES: [&str; 2] = ["/sbin", "/usr/sbin"];
 
-/// How long a server may take; the program itself gives up after two minutes.
+/// The mount timeout. `mount.nfs` itself gives up after two minutes.
 const PATIENCE: Duration = Duration::from_secs(150);
 
-/// Mounts what is not mounted yet. It ends with whoever waits for it.
+/// Mounts an export unless it is already mounted. Dropping the future kills the helper.
 ///
 /// # Errors
-/// What is missing on this machine, or what the program says, in upstream's words.
+/// Fails if the helper is missing, or with its output in upstream's format.
 pub async fn mount(from: &str, options: &[String], at: &Path) -> Result<(), String> {
     let path = at.to_owned();
     let is_there = blocking(move || {
@@ -32,14 +32,14 @@ pub async fn mount(from: &str, options: &[String], at: &Path) -> Result<(), Stri
     if is_there.await? {
         return Ok(());
     }
-    let program = find().ok_or_else(|| format!("{PROGRAM} is not on this node: {PACKAGES}"))?;
+    let program = find().ok_or_else(|| format!("{PROGRAM} is not installed on this node: {PACKAGES}"))?;
     let mut command = Command::new(program);
     command.arg(from).arg(at);
     if !options.is_empty() {
         command.arg("-o").arg(options.join(","));
     }
     command.stdin(Stdio::null()).kill_on_drop(true);
-    let ended = timeout(PATIENCE, command.output()).await.map_err(|_| format!("{from} does not answer"))?;
+    let ended = timeout(PATIENCE, command.output()).await.map_err(|_| format!("{from} is not responding"))?;
     let ended = ended.map_err(|error| format!("cannot run {PROGRAM}: {error}"))?;
     if ended.status.success() { Ok(()) } else { Err(refusal(from, options, at, &ended)) }
 }
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_names_what_is_missing() {
+    fn mount_error_names_missing_kernel_module() {
         let check = |said: &str, expect: &str| {
             let ended = Output { status: ExitStatus::from_raw(32 << 8), stdout: Vec::new(), stderr: said.into() };
             let told = refusal("s:/a", &["ro".to_owned()], Path::new("/v"), &ended);

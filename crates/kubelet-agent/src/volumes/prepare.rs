@@ -1,4 +1,4 @@
-//! What has to be there before a container is made: small files, and its parts of volumes.
+//! Creates a container's prerequisites: its `/etc` files, termination log and `subPath` mounts.
 
 use std::fs;
 use std::io::{self, Read, Seek, Write};
@@ -11,10 +11,10 @@ use tracing::debug;
 
 use super::{mounts::blocking, sub_paths};
 
-/// Prepares, in order.
+/// Creates the prerequisites in order.
 ///
 /// # Errors
-/// The first that cannot be.
+/// Returns the first failure.
 pub async fn all(prepare: Vec<Prepare>) -> Result<(), String> {
     blocking(move || prepare.iter().try_for_each(one)).await
 }
@@ -23,14 +23,14 @@ fn one(prepare: &Prepare) -> io::Result<()> {
     match prepare {
         Prepare::File { path, text, mode } => file(path, text, *mode),
         Prepare::SubPath { root, path, pin, refusal } => sub_paths::pin(root, path, pin).map_err(|error| {
-            debug!(root = %root.display(), path = %path.display(), %error, "a part of a volume cannot be mounted");
+            debug!(root = %root.display(), path = %path.display(), %error, "cannot mount a subPath");
             io::Error::other(refusal.clone())
         }),
     }
 }
 
-/// Written in place, not beside: containers that have it mounted see the change. They may have written to it themselves: no
-/// more of it is read than tells that it differs.
+/// Writes a file in place, so that containers that have it mounted see the change. They may have written to it, so only
+/// enough is read to detect a difference.
 fn file(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder)?;
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_what_it_is_to_be_whatever_was_there() {
+    fn file_is_overwritten_whatever_it_contained() {
         let dir = tempfile::tempdir().unwrap();
         let (path, outside) = (dir.path().join("pod/etc-hosts"), dir.path().join("outside"));
         file(&path, "one\n", 0o644).unwrap();

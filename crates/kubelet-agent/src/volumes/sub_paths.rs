@@ -1,8 +1,9 @@
-//! A container's part of a volume (`subPath`): found once beneath the volume's folder and held by a mount, so that what was
-//! found is what the runtime mounts, whatever containers do to the volume meanwhile. Main functions: [`pin`], [`remove`].
-//! Spec: <https://kubernetes.io/docs/concepts/storage/volumes/#using-subpath>.
+//! `subPath` mounts. The path is resolved once inside the volume and pinned with a bind mount, so containers cannot
+//! redirect what the runtime mounts.
 //!
-//! Layout: `<pod>/volume-subpaths/<volume>/<container>/<number of the mount>`.
+//! The pins are at `<pod>/volume-subpaths/<volume>/<container>/<mount index>`.
+//!
+//! See <https://kubernetes.io/docs/concepts/storage/volumes/#using-subpath>.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,20 +16,20 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
 use super::beneath;
 
-/// Folder of a pod's pins.
+/// The directory of a pod's pins.
 const PINS: &str = "volume-subpaths";
 
-/// Folders above a pin, below [`PINS`]: the volume's and the container's.
+/// Directory levels between [`PINS`] and a pin: the volume and the container.
 const DEPTH: usize = 2;
 
-/// Binds a part of a volume to `at`; folders that are missing are made. Blocks.
+/// Bind-mounts a path inside a volume at `at`, creating missing directories. Blocking.
 ///
 /// # Errors
-/// Where the path leads out of `root`, or the system refuses the mount.
+/// Fails if the path escapes `root` or the mount fails.
 pub fn pin(root: &Path, path: &Path, at: &Path) -> io::Result<()> {
     let found = File::from(beneath::find_or_make(root, path)?);
     let known = found.metadata()?;
-    // Only a mount can make them one and the same.
+    // The same inode means that it is already mounted.
     if fs::symlink_metadata(at).is_ok_and(|there| (there.dev(), there.ino()) == (known.dev(), known.ino())) {
         return Ok(());
     }
@@ -39,19 +40,19 @@ pub fn pin(root: &Path, path: &Path, at: &Path) -> io::Result<()> {
     } else {
         drop(File::create_new(at)?)
     }
-    // Leads to what was opened, not to what its path means by now.
+    // This path refers to the open file, even if the original path was changed.
     let source = format!("/proc/self/fd/{}", found.as_raw_fd());
     let (none, bind) = (None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC);
     Ok(mount(Some(source.as_str()), at, none, bind, none)?)
 }
 
-/// Takes away what is pinned here. What it leads to is never walked into: it may be a folder of the host.
+/// Removes a pin. It never descends into the target, which may be a host directory.
 fn release(at: &Path) -> io::Result<()> {
     let none = None::<&str>;
-    // Else mounts below it would be taken from where they came from, too.
+    // Make the mount private first, or the unmount would propagate to the source's submounts.
     match mount(none, at, none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none) {
         Ok(()) => umount2(at, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW)?,
-        // Nothing is there, or nothing is mounted.
+        // The path does not exist or is not a mount point.
         Err(Errno::ENOENT | Errno::EINVAL) => {}
         Err(error) => return Err(error.into()),
     }
@@ -67,10 +68,10 @@ fn gone(removed: io::Result<()>) -> io::Result<()> {
     removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
-/// Takes away all pins of a pod. Blocks.
+/// Removes all of a pod's pins. Blocking.
 ///
 /// # Errors
-/// Where one stays.
+/// Fails if one cannot be removed.
 pub fn remove(pod_dir: &Path) -> io::Result<()> {
     remove_below(&pod_dir.join(PINS), DEPTH)
 }
@@ -94,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_found_stays_pinned_whatever_its_path_leads_to() {
+    fn pin_is_unaffected_by_later_path_changes() {
         assert!(nix::unistd::geteuid().is_root(), "this test needs root to mount file systems");
         let dir = tempfile::tempdir().unwrap();
         let (pod, root, outside) = (dir.path().join("pod"), dir.path().join("volume"), dir.path().join("outside"));

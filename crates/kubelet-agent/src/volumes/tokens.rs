@@ -1,6 +1,9 @@
-//! Tokens of a pod's service account in its volumes: requested through the API, kept while they are good.
-//! When they were issued and end is kept in `<dataDir>/pods/<uid>/tokens.json`; the tokens themselves are in the volumes only.
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/authentication-resources/token-request-v1/>.
+//! Service account tokens in projected volumes. They are requested from the API and reused while valid.
+//!
+//! Their issue and expiry times are stored in `<dataDir>/pods/<uid>/tokens.json`. The tokens themselves exist only in
+//! the volumes.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/authentication-resources/token-request-v1/>.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,13 +20,13 @@ use serde_json::json;
 use super::{history, mounts::blocking};
 use node_api::Api;
 
-/// Name of the file in a pod's folder.
+/// The file name inside a pod's directory.
 const NAME: &str = "tokens.json";
 
-/// The token that is there while it need not be renewed, else a new one, with its times.
+/// Returns the existing token unless it must be renewed, and otherwise a new one, together with its validity period.
 ///
 /// # Errors
-/// What the API says, where there is no token yet.
+/// Returns the API error if there is no existing token.
 pub async fn get(
     api: &Api,
     pod: &PodRef,
@@ -41,15 +44,15 @@ pub async fn get(
     }
     match ask(api, pod, request).await {
         Ok(fresh) => Ok(fresh),
-        // Asked for again at the next plan; meanwhile the pod runs with this one, be it past its end.
+        // Keep the old token even if it has expired. The next plan retries the request.
         Err(error) => present.ok_or(error),
     }
 }
 
-/// A new token, with its times.
+/// Requests a new token and returns it with its validity period.
 ///
 /// # Errors
-/// What the API says.
+/// Returns the API error.
 pub async fn ask(api: &Api, pod: &PodRef, request: &TokenRequest) -> Result<(Vec<u8>, Token), String> {
     let audiences: Vec<&str> = request.audience.as_deref().into_iter().collect();
     let body = json!({
@@ -66,21 +69,21 @@ pub async fn ask(api: &Api, pod: &PodRef, request: &TokenRequest) -> Result<(Vec
     let answer = answer.map_err(|error| format!("failed to fetch token: {error}"))?;
     let expires_at: Timestamp = text(&answer, "/status/expirationTimestamp")
         .parse()
-        .map_err(|error| format!("failed to fetch token: its end is no time: {error}"))?;
+        .map_err(|error| format!("failed to fetch token: invalid expirationTimestamp: {error}"))?;
     Ok((text(&answer, "/status/token").as_bytes().to_vec(), Token { issued_at, expires_at }))
 }
 
-/// The times of a pod's tokens, as last kept.
+/// Loads the validity periods of a pod's tokens.
 pub fn load(pod_dir: &Path) -> BTreeMap<String, Token> {
     let bytes = fs::read(pod_dir.join(NAME)).unwrap_or_default();
     let kept: BTreeMap<String, (Timestamp, Timestamp)> = serde_json::from_slice(&bytes).unwrap_or_default();
     kept.into_iter().map(|(key, (issued_at, expires_at))| (key, Token { issued_at, expires_at })).collect()
 }
 
-/// Keeps the times of a pod's tokens. Blocks.
+/// Saves the validity periods of a pod's tokens. Blocking.
 ///
 /// # Errors
-/// What the disk says.
+/// Returns the I/O error.
 pub fn save(pod_dir: &Path, tokens: &BTreeMap<String, Token>) -> io::Result<()> {
     if load(pod_dir) == *tokens {
         return Ok(());
@@ -96,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_times_come_back() {
+    fn token_times_round_trip() {
         let dir = tempfile::tempdir().unwrap();
         let tokens = BTreeMap::from([(
             "v/token".to_owned(),

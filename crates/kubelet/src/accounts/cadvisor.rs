@@ -1,27 +1,28 @@
-//! `/metrics/cadvisor`: control groups by the names that dashboards and alerts know. Spec:
-//! <https://github.com/google/cadvisor/blob/master/docs/storage/prometheus.md>. Leaves out: disks, sockets, and what a container's
-//! limits are, which the API knows.
+//! The `/metrics/cadvisor` endpoint: cgroup metrics under cAdvisor's names.
+//!
+//! See <https://github.com/google/cadvisor/blob/master/docs/storage/prometheus.md>. Disk, socket and container limit
+//! metrics are omitted; limits are available from the API.
 
 use super::{
     Accounts, Container, Device, Pod, Traffic, Usage,
     page::{Page, seconds, unix},
 };
 
-/// A family of control groups: name, kind, what it says, its value.
+/// A cgroup metric family: name, type, help text and value getter.
 pub(super) type Row = (&'static str, &'static str, &'static str, fn(&Usage) -> f64);
 
 pub(super) const GROUPS: &[Row] = &[
-    ("container_cpu_usage_seconds_total", "counter", "CPU time used", |one| seconds(one.cpu_nanos)),
-    ("container_cpu_cfs_periods_total", "counter", "Periods of a bounded CPU", |one| one.periods as f64),
-    ("container_cpu_cfs_throttled_periods_total", "counter", "Periods held back", |one| one.throttled as f64),
-    ("container_cpu_cfs_throttled_seconds_total", "counter", "Time held back", |one| seconds(one.throttled_nanos)),
-    ("container_memory_usage_bytes", "gauge", "Memory used", |one| one.memory as f64),
-    ("container_memory_working_set_bytes", "gauge", "Memory needed", |one| one.working_set as f64),
-    ("container_memory_rss", "gauge", "Memory that is no file's", |one| one.resident as f64),
-    ("container_memory_cache", "gauge", "Memory of files", |one| (one.memory - one.resident).max(0) as f64),
+    ("container_cpu_usage_seconds_total", "counter", "Cumulative CPU time consumed, in seconds", |one| seconds(one.cpu_nanos)),
+    ("container_cpu_cfs_periods_total", "counter", "Number of elapsed CFS enforcement periods", |one| one.periods as f64),
+    ("container_cpu_cfs_throttled_periods_total", "counter", "Number of throttled CFS periods", |one| one.throttled as f64),
+    ("container_cpu_cfs_throttled_seconds_total", "counter", "Total time throttled, in seconds", |one| seconds(one.throttled_nanos)),
+    ("container_memory_usage_bytes", "gauge", "Memory usage, in bytes", |one| one.memory as f64),
+    ("container_memory_working_set_bytes", "gauge", "Memory working set, in bytes", |one| one.working_set as f64),
+    ("container_memory_rss", "gauge", "Anonymous memory (RSS), in bytes", |one| one.resident as f64),
+    ("container_memory_cache", "gauge", "Page cache memory, in bytes", |one| (one.memory - one.resident).max(0) as f64),
 ];
 
-/// A family of network devices: name, which way, its value.
+/// A network metric family: name, whether it counts received traffic, and value getter.
 pub(super) type Flow = (&'static str, bool, fn(&Traffic) -> u64);
 
 pub(super) const FLOWS: &[Flow] = &[
@@ -35,13 +36,13 @@ pub(super) const FLOWS: &[Flow] = &[
     ("container_network_transmit_packets_dropped_total", false, |one| one.dropped),
 ];
 
-/// What all control groups used: the node's, its pods' and their containers'.
+/// Renders the metrics of the node, pod and container cgroups.
 #[must_use]
 pub fn cadvisor(accounts: &Accounts) -> String {
     let mut page = Page::at(accounts.at);
     for (name, kind, help, value) in GROUPS {
         let mut family = page.family(name, kind, help);
-        // Queries tell a sum over CPUs by this label.
+        // Queries use this label to select the sum over all CPUs.
         let total = name.starts_with("container_cpu_usage").then_some(("cpu", "total"));
         let mut add = |labels: &[(&str, &str)], usage: &Usage| {
             let labels: Vec<(&str, &str)> = total.into_iter().chain(labels.iter().copied()).collect();
@@ -53,7 +54,7 @@ pub fn cadvisor(accounts: &Accounts) -> String {
             pod.containers.iter().for_each(|one| add(&labels(Some(pod), Some(one)), &one.usage));
         }
     }
-    let mut started = page.family("container_start_time_seconds", "gauge", "Start, in seconds since 1970");
+    let mut started = page.family("container_start_time_seconds", "gauge", "Start time, in seconds since the Unix epoch");
     started.add(&labels(None, None), unix(accounts.started_at));
     for pod in &accounts.pods {
         started.add(&labels(Some(pod), None), unix(pod.started_at));
@@ -61,13 +62,13 @@ pub fn cadvisor(accounts: &Accounts) -> String {
     }
     network(&mut page, accounts);
     page.family("machine_cpu_cores", "gauge", "CPUs").add(&[], accounts.cpus);
-    page.family("machine_memory_bytes", "gauge", "Memory of the machine").add(&[], accounts.memory.0);
+    page.family("machine_memory_bytes", "gauge", "Total memory of the machine, in bytes").add(&[], accounts.memory.0);
     page.text()
 }
 
 fn network(page: &mut Page, accounts: &Accounts) {
     for (name, received, value) in FLOWS {
-        let mut family = page.family(name, "counter", "Traffic of a network device");
+        let mut family = page.family(name, "counter", "Cumulative traffic counter of a network interface");
         let mut add = |pod: Option<&Pod>, device: &Device| {
             let [_, id, image, named, namespace, of] = labels(pod, None);
             let traffic = if *received { &device.received } else { &device.sent };

@@ -1,6 +1,6 @@
-//! What is kept of all accounts: figures by the names that dashboards know, with the labels that they ask for. Main function: [`figures`].
+//! Converts node stats to samples for the monitoring history, with the names and labels that standard dashboards query.
 //!
-//! A container's figures go on when it starts again: what tells one start from the next (`id`, `name`) is left out.
+//! The `id` and `name` labels are omitted, so a container's series continue across restarts.
 
 use super::{
     Accounts, Container, Pod,
@@ -10,17 +10,18 @@ use super::{
 };
 use crate::node::Disk;
 
-/// Names and values, sorted by name, and the value.
+/// Label pairs sorted by name, and the sample value.
 pub type Figure<'a> = (Vec<(&'a str, &'a str)>, f64);
 
-/// CPU time is kept to the thousandth of a second: it takes a third of the space.
+/// Values are rounded to thousandths, which stores CPU time in a third of the space.
 const MILLIS: f64 = 1000.0;
 
-/// What every Prometheus would add that asks a kubelet, which tells of itself and of claims at another path.
+/// The labels that Prometheus adds when it scrapes a kubelet. Kubelet and volume metrics come from a different path
+/// than cAdvisor metrics.
 const JOB: (&str, &str) = ("job", "kubelet");
 const PATHS: [&str; 2] = ["/metrics", "/metrics/cadvisor"];
 
-/// What is to be kept; `machine`: more of the machine's own, by name.
+/// Returns the samples to store. `machine` holds additional host metrics by name.
 #[must_use]
 pub fn figures<'a>(accounts: &'a Accounts, machine: &[(&'a str, f64)]) -> Vec<Figure<'a>> {
     let mut figures = Vec::new();

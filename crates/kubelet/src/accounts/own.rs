@@ -1,31 +1,32 @@
-//! `/metrics`: what the kubelet says of itself and of claims. Spec: its part of
-//! <https://kubernetes.io/docs/reference/instrumentation/metrics/>.
+//! The `/metrics` endpoint: kubelet and volume metrics.
+//!
+//! See the kubelet metrics in <https://kubernetes.io/docs/reference/instrumentation/metrics/>.
 
 use super::{Accounts, Claim, page::Page};
 
-/// A family of claims: name, what it says, its value.
+/// A volume metric family: name, help text and value getter.
 pub(super) type Row = (&'static str, &'static str, fn(&Claim) -> Option<i64>);
 
 pub(super) const CLAIMS: &[Row] = &[
-    ("kubelet_volume_stats_capacity_bytes", "Bytes of a claim's disk", |one| Some(one.disk.bytes)),
-    ("kubelet_volume_stats_available_bytes", "Free bytes of it", |one| Some(one.disk.bytes_free)),
-    ("kubelet_volume_stats_used_bytes", "Used bytes of it", |one| Some(one.disk.bytes - one.disk.bytes_free)),
-    ("kubelet_volume_stats_inodes", "Inodes of a claim's disk", |one| count(one.disk.inodes?.1)),
-    ("kubelet_volume_stats_inodes_free", "Free inodes of it", |one| count(one.disk.inodes?.0)),
-    ("kubelet_volume_stats_inodes_used", "Used inodes of it", |one| {
+    ("kubelet_volume_stats_capacity_bytes", "Capacity of the volume, in bytes", |one| Some(one.disk.bytes)),
+    ("kubelet_volume_stats_available_bytes", "Available bytes in the volume", |one| Some(one.disk.bytes_free)),
+    ("kubelet_volume_stats_used_bytes", "Used bytes in the volume", |one| Some(one.disk.bytes - one.disk.bytes_free)),
+    ("kubelet_volume_stats_inodes", "Total inodes in the volume", |one| count(one.disk.inodes?.1)),
+    ("kubelet_volume_stats_inodes_free", "Free inodes in the volume", |one| count(one.disk.inodes?.0)),
+    ("kubelet_volume_stats_inodes_used", "Used inodes in the volume", |one| {
         let (free, all) = one.disk.inodes?;
         count(all.saturating_sub(free))
     }),
 ];
 
-/// How many pods and containers run, and how full claims are.
+/// Renders the number of running pods and containers, and the usage of each mounted claim.
 #[must_use]
 pub fn own(accounts: &Accounts) -> String {
     let mut page = Page::default();
-    page.family("kubelet_node_name", "gauge", "The node").add(&[("node", &accounts.node)], 1);
-    page.family("kubelet_running_pods", "gauge", "Pods that run").add(&[], accounts.pods.len());
+    page.family("kubelet_node_name", "gauge", "The node's name").add(&[("node", &accounts.node)], 1);
+    page.family("kubelet_running_pods", "gauge", "Number of running pods").add(&[], accounts.pods.len());
     let running: usize = accounts.pods.iter().map(|pod| pod.containers.len()).sum();
-    let mut containers = page.family("kubelet_running_containers", "gauge", "Containers that run");
+    let mut containers = page.family("kubelet_running_containers", "gauge", "Number of running containers");
     containers.add(&[("container_state", "running")], running);
     for (name, help, value) in CLAIMS {
         let mut family = page.family(name, "gauge", help);

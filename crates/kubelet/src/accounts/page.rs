@@ -1,30 +1,32 @@
-//! Prometheus' text. Main type: [`Page`]. Spec: <https://prometheus.io/docs/instrumenting/exposition_formats/>.
+//! A writer for the Prometheus text format.
+//!
+//! See <https://prometheus.io/docs/instrumenting/exposition_formats/>.
 
 use std::fmt::{Display, Write};
 
 use jiff::Timestamp;
 
-/// Nanoseconds of a second.
+/// Nanoseconds per second.
 const NANOS: f64 = 1e9;
 
-/// Names and values.
+/// Label names and values.
 pub(super) type Labels<'a> = &'a [(&'a str, &'a str)];
 
-/// Families, one after the other.
+/// A sequence of metric families in text format.
 #[derive(Default)]
 pub(super) struct Page {
     text: String,
-    /// All that follows was so at this time.
+    /// The timestamp appended to every sample, if any.
     at: Option<Timestamp>,
 }
 
 impl Page {
-    /// Samples say when they were taken.
+    /// Creates a page whose samples carry the timestamp `at`.
     pub(super) fn at(at: Timestamp) -> Self {
         Self { text: String::new(), at: Some(at) }
     }
 
-    /// Begins a family; its samples follow.
+    /// Starts a metric family and returns a writer for its samples.
     pub(super) fn family(&mut self, name: &'static str, kind: &str, help: &str) -> Family<'_> {
         let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}");
         Family { page: self, name }
@@ -35,14 +37,14 @@ impl Page {
     }
 }
 
-/// See [`Page::family`].
+/// Writes the samples of one metric family.
 pub(super) struct Family<'a> {
     page: &'a mut Page,
     name: &'static str,
 }
 
 impl Family<'_> {
-    /// A sample.
+    /// Appends a sample.
     pub(super) fn add(&mut self, labels: Labels<'_>, value: impl Display) {
         let text = &mut self.page.text;
         text.push_str(self.name);
@@ -63,12 +65,12 @@ fn escaped(value: &str) -> String {
     value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
-/// Nanoseconds as seconds.
+/// Converts nanoseconds to seconds.
 pub(super) fn seconds(nanos: u64) -> f64 {
     nanos as f64 / NANOS
 }
 
-/// A time as Unix seconds.
+/// Converts a timestamp to Unix seconds.
 pub(super) fn unix(at: Timestamp) -> f64 {
     at.as_millisecond() as f64 / 1000.0
 }

@@ -1,31 +1,32 @@
-//! `/metrics/resource`: CPU and memory alone, as metrics-server reads them. Spec: the kubelet's part of
-//! <https://kubernetes.io/docs/reference/instrumentation/metrics/>.
+//! The `/metrics/resource` endpoint: the CPU and memory metrics that metrics-server scrapes.
+//!
+//! See the kubelet metrics in <https://kubernetes.io/docs/reference/instrumentation/metrics/>.
 
 use super::{
     Accounts, Usage,
     page::{Page, seconds, unix},
 };
 
-/// What the node, its pods and their containers used.
+/// Renders the CPU and memory usage of the node, its pods and their containers.
 #[must_use]
 pub fn resource(accounts: &Accounts) -> String {
     let mut page = Page::at(accounts.at);
     let containers = || accounts.pods.iter().flat_map(|pod| pod.containers.iter().map(move |one| (pod, one)));
-    let help = "CPU time used, in seconds";
+    let help = "Cumulative CPU time consumed, in seconds";
     let mut of_containers = page.family("container_cpu_usage_seconds_total", "counter", help);
     for (pod, one) in containers() {
         of_containers.add(&of(&one.name, &pod.namespace, &pod.name), seconds(one.usage.cpu_nanos));
     }
-    let mut of_containers = page.family("container_memory_working_set_bytes", "gauge", "Memory needed, in bytes");
+    let mut of_containers = page.family("container_memory_working_set_bytes", "gauge", "Memory working set, in bytes");
     for (pod, one) in containers() {
         of_containers.add(&of(&one.name, &pod.namespace, &pod.name), one.usage.working_set);
     }
-    let mut of_containers = page.family("container_start_time_seconds", "gauge", "Start, in seconds since 1970");
+    let mut of_containers = page.family("container_start_time_seconds", "gauge", "Start time, in seconds since the Unix epoch");
     for (pod, one) in containers() {
         of_containers.add(&of(&one.name, &pod.namespace, &pod.name), unix(one.started_at));
     }
     page.family("node_cpu_usage_seconds_total", "counter", help).add(&[], seconds(accounts.usage.cpu_nanos));
-    let mut of_node = page.family("node_memory_working_set_bytes", "gauge", "Memory needed, in bytes");
+    let mut of_node = page.family("node_memory_working_set_bytes", "gauge", "Memory working set, in bytes");
     of_node.add(&[], accounts.usage.working_set);
     let mut pods = |name, kind, help, value: fn(&Usage) -> f64| {
         let mut of_pods = page.family(name, kind, help);
@@ -34,8 +35,8 @@ pub fn resource(accounts: &Accounts) -> String {
         }
     };
     pods("pod_cpu_usage_seconds_total", "counter", help, |usage| seconds(usage.cpu_nanos));
-    pods("pod_memory_working_set_bytes", "gauge", "Memory needed, in bytes", |usage| usage.working_set as f64);
-    page.family("resource_scrape_error", "gauge", "Whether something could not be read").add(&[], 0);
+    pods("pod_memory_working_set_bytes", "gauge", "Memory working set, in bytes", |usage| usage.working_set as f64);
+    page.family("resource_scrape_error", "gauge", "1 if there was an error collecting metrics, 0 otherwise").add(&[], 0);
     page.text()
 }
 

@@ -1,5 +1,6 @@
-//! `/stats/summary`, as JSON. Spec: `Summary` of
-//! <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/stats/v1alpha1/types.go>. Leaves out: what single containers have on disk.
+//! The Summary API, `/stats/summary`. Per-container disk usage is omitted.
+//!
+//! See `Summary` in <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/stats/v1alpha1/types.go>.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 use super::{Accounts, Claim, Container, Device, Pod, Usage};
 use crate::node::Disk;
 
-/// What the node and its pods use. How fast CPU time grows is seen by what it was `before`.
+/// Returns the usage of the node and its pods. CPU rates are computed against the earlier snapshot `before`.
 #[must_use]
 pub fn summary(accounts: &Accounts, before: Option<&Accounts>) -> Value {
     let at = accounts.at;
@@ -41,7 +42,7 @@ fn told(at: Timestamp) -> String {
     at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
-/// Billionths of a CPU that were used between two looks.
+/// Returns the CPU usage between two snapshots, in nanocores.
 fn rate(now: &Usage, then: &Usage, at: Timestamp, before: Timestamp) -> Option<u64> {
     let passed = u128::try_from(at.duration_since(before).as_nanos()).ok().filter(|passed| *passed > 0)?;
     let used = u128::from(now.cpu_nanos.checked_sub(then.cpu_nanos)?);
@@ -104,7 +105,7 @@ fn file_system(at: Timestamp, disk: &Disk) -> Value {
     said
 }
 
-/// The first device is the one that is meant where only one is.
+/// Returns the network stats, with the first interface as the default one.
 fn network(at: Timestamp, devices: &[Device]) -> Option<Value> {
     let each = |device: &Device| {
         let Device { name, received, sent } = device;

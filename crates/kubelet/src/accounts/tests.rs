@@ -1,4 +1,4 @@
-//! What tools read of a node with one pod.
+//! Tests of the stats endpoints for a node with one pod.
 
 use super::*;
 
@@ -6,7 +6,7 @@ fn at(second: i64) -> Timestamp {
     Timestamp::from_second(second).unwrap()
 }
 
-/// A node with one pod that has used so much CPU time.
+/// Returns the stats of a node with one pod that has used `cpu_nanos` of CPU time.
 fn accounts(second: i64, cpu_nanos: u64) -> Accounts {
     let usage = Usage { cpu_nanos, memory: 4096, working_set: 3000, resident: 2048, ..Usage::default() };
     let disk = Disk { bytes: 100, bytes_free: 60, inodes: Some((7, 10)) };
@@ -52,7 +52,7 @@ fn check(page: &str, rows: &[&str]) {
 }
 
 #[test]
-fn tools_read_what_they_know() {
+fn endpoints_use_standard_names() {
     let accounts = accounts(10, 2_500_000_000);
     check(
         &resource(&accounts),
@@ -87,7 +87,7 @@ fn tools_read_what_they_know() {
 }
 
 #[test]
-fn how_fast_cpu_is_used_is_seen_by_two_looks() {
+fn cpu_rate_needs_two_snapshots() {
     let (before, now) = (accounts(10, 1_000_000_000), accounts(20, 6_000_000_000));
     let first = summary(&before, None);
     assert_eq!(first["node"]["cpu"].get("usageNanoCores"), None);
@@ -100,12 +100,12 @@ fn how_fast_cpu_is_used_is_seen_by_two_looks() {
     assert_eq!(told["pods"][0]["volume"][0]["pvcRef"]["name"], "data-p");
     assert_eq!(told["pods"][0]["network"]["rxBytes"], 9);
     assert_eq!(told["node"]["rlimit"]["curproc"], 3);
-    // A container that began anew has no rate yet.
+    // A restarted container has no rate yet.
     assert_eq!(summary(&before, Some(&now))["node"]["cpu"].get("usageNanoCores"), None);
 }
 
 #[test]
-fn the_api_is_told_how_busy_a_pod_is() {
+fn reports_pod_usage_for_metrics_api() {
     let (before, mut now) = (accounts(10, 1_000_000_000), accounts(20, 6_000_000_000));
     let told = usage(&now, &before);
     let same = |value: &serde_json::Value| {
@@ -116,7 +116,7 @@ fn the_api_is_told_how_busy_a_pod_is() {
     assert_eq!(told["node"]["usage"], serde_json::json!({ "cpu": "500m", "memory": "3000" }));
     assert_eq!(told["pods"][0]["containers"][0]["usage"]["cpu"], "500m");
     assert_eq!(told["pods"][0]["metadata"]["namespace"], "n");
-    // One that started since is measured from its start on.
+    // A container that started after the earlier snapshot is measured from its start.
     let container = &mut now.pods[0].containers[0];
     (container.id, container.started_at) = ("2".into(), at(18));
     let told = usage(&now, &before);
@@ -124,14 +124,14 @@ fn the_api_is_told_how_busy_a_pod_is() {
         (&told["pods"][0]["window"], &told["pods"][0]["containers"][0]["usage"]["cpu"]),
         (&"2s".into(), &"3".into())
     );
-    // Of one that started just now nothing is known yet, nor of a node that was looked at once.
+    // There is no rate for a container that just started, or for a node with a single snapshot.
     now.pods[0].containers[0].started_at = at(20);
     assert_eq!(usage(&now, &before)["pods"], serde_json::json!([]));
     assert_eq!(usage(&now, &now)["node"], serde_json::Value::Null);
 }
 
 #[test]
-fn figures_have_the_labels_that_dashboards_ask_for() {
+fn samples_have_dashboard_labels() {
     let accounts = accounts(10, 2_500_400_000);
     let figures = figures(&accounts, &[("node_pressure_cpu_waiting_seconds_total", 1.5)]);
     let value = |wanted: &[(&str, &str)]| {

@@ -1,5 +1,8 @@
-//! `/stats/usage`: how busy CPUs are and how much memory is needed, as `metrics.k8s.io` tells it. API servers ask it of each node. Spec:
-//! `NodeMetrics` and `PodMetrics` of <https://github.com/kubernetes/metrics/blob/master/pkg/apis/metrics/v1beta1/types.go>.
+//! The `/stats/usage` endpoint: CPU rate and memory working set in the shape of `metrics.k8s.io`. API servers query it
+//! on each node.
+//!
+//! See `NodeMetrics` and `PodMetrics` in
+//! <https://github.com/kubernetes/metrics/blob/master/pkg/apis/metrics/v1beta1/types.go>.
 
 use api::{
     meta,
@@ -10,14 +13,15 @@ use serde_json::{Value, json};
 
 use super::{Accounts, Container, Pod, Usage};
 
-/// Shortest time over which a rate says anything, in nanoseconds.
+/// Shortest window that gives a meaningful rate, in nanoseconds.
 const WINDOW_MIN: i128 = 900_000_000;
 
-/// Nanoseconds of a second, and of a minute.
+/// Time units, in nanoseconds.
 const SECOND: i128 = 1_000_000_000;
 const MINUTE: i128 = 60 * SECOND;
 
-/// What the node and its pods use, by what they had used `before`. A pod with a container of which that is not known yet is left out.
+/// Returns the usage of the node and its pods since the snapshot `before`. A pod is omitted if any of its containers
+/// has no rate yet.
 #[must_use]
 pub fn usage(now: &Accounts, before: &Accounts) -> Value {
     let nanos = since(now.at, before.at);
@@ -41,11 +45,12 @@ fn pod(pod: &Pod, at: Timestamp, before: &Accounts) -> Option<Value> {
     Some(told)
 }
 
-/// One that is younger than the earlier accounts had used nothing when it started.
+/// Returns a container's usage and its window. A container that is missing from the earlier snapshot is measured from
+/// its start.
 fn container(one: &Container, old: Option<&Container>, at: Timestamp, before: Timestamp) -> Option<(Value, i128)> {
     let (used, then) = old.map_or((0, one.started_at), |old| (old.usage.cpu_nanos, before));
     let nanos = since(at, then);
-    // Without memory it has ended meanwhile.
+    // An empty working set means that the container has exited.
     (one.usage.working_set > 0).then_some(())?;
     Some((rate(&one.usage, used, nanos)?, nanos))
 }
@@ -65,7 +70,7 @@ fn told(at: Timestamp, window: i128, field: &str, what: Value) -> Value {
     json!({ "timestamp": meta::time(at), "window": duration(window), field: what })
 }
 
-/// As Go writes it, to the millisecond.
+/// Formats a duration like Go, with millisecond precision.
 fn duration(nanos: i128) -> String {
     let (minutes, rest) = (nanos / MINUTE, nanos % MINUTE);
     let (seconds, millis) = (rest / SECOND, rest % SECOND / 1_000_000);
@@ -79,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn windows_are_told_as_go_does() {
+    fn formats_windows_like_go() {
         let cases = [(10_000_000_000, "10s"), (1_062_900_000, "1.062s"), (75_500_000_000, "1m15.5s"), (0, "0s")];
         cases.into_iter().for_each(|(nanos, expect)| assert_eq!(duration(nanos), expect));
     }

@@ -1,5 +1,6 @@
-//! Facts about a pod as text. Main functions: [`field`], [`resource`].
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/downward-api/>.
+//! The downward API: pod fields and container resources as strings.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/downward-api/>.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -9,10 +10,11 @@ use serde_json::Value;
 use super::{EnvError, Sources};
 use crate::model::{Container, ResourceFieldRef};
 
-/// A field of the pod: `metadata.name`, `metadata.labels['app']`, `status.podIP`, ... Whole maps are lines `key="value"`.
+/// Returns a pod field such as `metadata.name`, `metadata.labels['app']` or `status.podIP`. A whole map is rendered as
+/// `key="value"` lines.
 ///
 /// # Errors
-/// Where there is no such field, or the pod has no address yet.
+/// Fails if the field is unsupported or the pod has no IP address yet.
 pub fn field(sources: &Sources<'_>, path: &str) -> Result<String, EnvError> {
     let (meta, spec) = (&sources.pod.metadata, &sources.pod.spec);
     let addresses = |list: &[IpAddr]| {
@@ -48,10 +50,11 @@ fn lines(map: &BTreeMap<String, String>) -> String {
     lines.join("\n")
 }
 
-/// A resource of a container in units of the divisor, rounded up. A limit that is absent is what the node has.
+/// Returns a container resource in units of the divisor, rounded up. A missing limit defaults to the node's allocatable
+/// amount.
 ///
 /// # Errors
-/// Where there is no such container or resource.
+/// Fails if the container or the resource does not exist.
 pub fn resource(sources: &Sources<'_>, own: &Container, from: &ResourceFieldRef) -> Result<String, EnvError> {
     let container = if from.container_name.is_empty() || from.container_name == own.name {
         own
@@ -65,7 +68,7 @@ pub fn resource(sources: &Sources<'_>, own: &Container, from: &ResourceFieldRef)
     let resources = &container.resources;
     let amount = match list {
         "limits" => get(&resources.limits).filter(|limit| !limit.is_zero()).or_else(|| get(&sources.node.allocatable)),
-        // The API server makes an absent request the limit.
+        // The API server defaults a missing request to the limit.
         "requests" => get(&resources.requests).or_else(|| get(&resources.limits)),
         _ => return Err(unsupported()),
     };
@@ -75,7 +78,7 @@ pub fn resource(sources: &Sources<'_>, own: &Container, from: &ResourceFieldRef)
 fn in_units(name: &str, amount: Option<Quantity>, divisor: &Value) -> String {
     let Some(amount) = amount else { return "0".to_owned() };
     let divisor = Quantity::from_json(divisor).ok().filter(|divisor| divisor.nanos() > 0);
-    // CPU is counted in thousandths, all else in whole units.
+    // CPU is counted in millicores, everything else in whole units.
     let (amount, one) = if name == "cpu" { (amount.milli_value(), 1_000) } else { (amount.value(), 1) };
     let divisor = divisor.map_or(one, |divisor| if name == "cpu" { divisor.milli_value() } else { divisor.value() });
     let (amount, divisor) = (i128::from(amount), i128::from(divisor.max(1)));

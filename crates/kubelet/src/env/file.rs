@@ -1,8 +1,9 @@
-//! Variables from files that containers wrote into a volume of their pod. Main functions: [`wanted`], `value`.
-//! Spec: <https://kubernetes.io/docs/tasks/inject-data-application/define-environment-variable-via-file/>.
+//! `fileKeyRef`: variables from files that containers wrote to one of the pod's volumes.
 //!
-//! A file has lines `NAME='value'`, a small part of what a shell reads: all between the quotes is the value, line ends too. Of a name
-//! that comes twice the first counts. An empty value is none, as in Kubernetes 1.36.
+//! A file consists of `NAME='value'` lines, a small subset of shell syntax. Everything between the quotes is the value,
+//! including newlines. The first definition of a name wins. An empty value counts as unset, as in Kubernetes 1.36.
+//!
+//! See <https://kubernetes.io/docs/tasks/inject-data-application/define-environment-variable-via-file/>.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,33 +16,33 @@ use crate::{
     volume,
 };
 
-/// Longest line that is read, in bytes; upstream's number.
+/// Maximum line length in bytes, as upstream.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
-/// Most bytes of a file: no program starts with more variables.
+/// Maximum file size in bytes. A process cannot start with a larger environment.
 pub const FILE_BYTES_MAX: usize = 1 << 20;
 
 /// A file in a volume that containers can write to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EnvFile {
-    /// The volume's folder.
+    /// The volume's directory.
     pub root: PathBuf,
-    /// Within it, as written: the volume is its whole world.
+    /// The path as given in the spec. It is resolved with the volume as the root directory.
     pub path: String,
 }
 
-/// What files say; `Debug` shows their names only, for values may be secret.
+/// The contents of env files. `Debug` prints only the file names, because values may be secret.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct EnvFiles(pub BTreeMap<EnvFile, FileText>);
 
-/// What came of reading a file.
+/// The result of reading an env file.
 #[derive(Clone, PartialEq, Eq)]
 pub enum FileText {
-    /// Its text.
+    /// The file's contents.
     Read(String),
-    /// It is not there.
+    /// The file does not exist.
     Missing,
-    /// It cannot be read.
+    /// The file cannot be read.
     Unreadable,
 }
 
@@ -51,7 +52,7 @@ impl std::fmt::Debug for EnvFiles {
     }
 }
 
-/// The files that a container's variables come from.
+/// Returns the files that a container's variables reference.
 pub fn wanted(sources: &Sources<'_>, container: &Container) -> Vec<EnvFile> {
     let from = container.env.iter().filter(|one| one.value.is_empty());
     let refs = from.filter_map(|one| one.value_from.as_ref()?.file_key_ref.as_ref());
@@ -66,17 +67,17 @@ fn file(sources: &Sources<'_>, from: &FileKeyRef) -> Option<EnvFile> {
     Some(EnvFile { root: volume::path(sources, volume)?, path: from.path.clone() })
 }
 
-/// The value of a variable; none where it may be absent and is. The words are upstream's.
+/// Returns a variable's value, or `None` if it is optional and missing. The error messages match upstream.
 pub(super) fn value(sources: &Sources<'_>, files: &EnvFiles, from: &FileKeyRef) -> Result<Option<String>, EnvError> {
     let Some(file) = file(sources, from) else {
         let why = format!("cannot find the volume {} referenced by FileKeyRef", quote(&from.volume_name));
         return Err(EnvError::Config(why));
     };
-    // What is wrong with it may be next to a secret.
+    // Give no details, because the malformed text may be next to a secret.
     let unreadable = || EnvError::Config("couldn't parse env file".to_owned());
     let text = match files.0.get(&file) {
         None => return Err(EnvError::Waiting(file.path)),
-        // Upstream's code fails here, against what its API says of `optional`.
+        // Upstream's code fails here, which contradicts its API documentation of `optional`.
         Some(FileText::Missing) if from.optional => return Ok(None),
         Some(FileText::Missing | FileText::Unreadable) => return Err(unreadable()),
         Some(FileText::Read(text)) => text,
@@ -92,11 +93,11 @@ pub(super) fn value(sources: &Sources<'_>, files: &EnvFiles, from: &FileKeyRef) 
     }
 }
 
-/// A file that is none of variables, as far as it was read.
+/// The file has a syntax error in the part that was parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Malformed;
 
-/// The value of a key; empty where there is none. Lines after it are not looked at.
+/// Returns the value of `key`, or an empty string if it is missing. Parsing stops at the first match.
 fn parse(text: &str, key: &str) -> Result<String, Malformed> {
     let blank = [' ', '\t'];
     let mut lines = text.lines();
@@ -114,7 +115,7 @@ fn parse(text: &str, key: &str) -> Result<String, Malformed> {
             return Err(Malformed);
         }
         let value = if value.starts_with(blank) {
-            // To a shell the rest is a command.
+            // A shell would treat the rest of the line as a command.
             String::new()
         } else {
             quoted(value, &mut next)?
@@ -126,7 +127,7 @@ fn parse(text: &str, key: &str) -> Result<String, Malformed> {
     Ok(String::new())
 }
 
-/// What is between single quotes, which may be lines apart; nothing but a comment follows.
+/// Parses a single-quoted value, which may span lines. Only a comment may follow it.
 fn quoted<'a>(
     value: &'a str,
     next: &mut impl FnMut() -> Result<Option<&'a str>, Malformed>,
@@ -150,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_read_as_a_shell_reads_them() {
+    fn parses_files_like_a_shell() {
         let check = |text: &str, expect: Result<&str, Malformed>| {
             assert_eq!(parse(text, "KEY"), expect.map(str::to_owned), "{text:?}");
         };

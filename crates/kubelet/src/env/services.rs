@@ -1,12 +1,13 @@
-//! Variables that tell of Services. Main function: [`services`].
-//! Spec: <https://kubernetes.io/docs/concepts/services-networking/service/#environment-variables>.
+//! Service environment variables.
+//!
+//! See <https://kubernetes.io/docs/concepts/services-networking/service/#environment-variables>.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use api::{kinds::read, meta};
 use serde_json::Value;
 
-/// Variables of the Services of a namespace, and of `default/kubernetes`, which every pod is told of.
+/// Returns the variables for the Services in a namespace, and for `default/kubernetes`, which every pod gets.
 #[must_use]
 pub fn services(all: &[Arc<Value>], namespace: &str, links: bool) -> BTreeMap<String, String> {
     let is_master = |service: &Value| meta::namespace(service) == "default" && meta::name(service) == "kubernetes";
@@ -17,7 +18,7 @@ pub fn services(all: &[Arc<Value>], namespace: &str, links: bool) -> BTreeMap<St
         }
     }
     for service in all.iter().filter(|service| has_address(service) && is_master(service)) {
-        // A Service of that name in the pod's own namespace is meant by the pod.
+        // A Service named `kubernetes` in the pod's namespace takes precedence.
         chosen.entry("kubernetes").or_insert(service);
     }
     chosen.values().flat_map(|service| variables(service)).collect()

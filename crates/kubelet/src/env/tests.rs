@@ -1,4 +1,4 @@
-//! Variables, by tables.
+//! Table-driven tests of environment resolution.
 
 use serde_json::json;
 
@@ -34,7 +34,7 @@ fn files() -> EnvFiles {
     ]))
 }
 
-/// Resolves a container's variables; those of Services only where `expect` names them.
+/// Resolves a container's variables and checks only those listed in `expect`.
 fn check(container: Value, expect: Result<&[(&str, &str)], &str>) -> Vec<PodEvent> {
     let pod = json!({
         "metadata": {"name": "p", "namespace": "n", "uid": "u", "labels": {"app": "x"}},
@@ -67,7 +67,7 @@ fn check(container: Value, expect: Result<&[(&str, &str)], &str>) -> Vec<PodEven
 }
 
 #[test]
-fn values_are_expanded_from_what_came_before() {
+fn expands_earlier_variables() {
     let env = json!({"env": [
         {"name": "A", "value": "1"}, {"name": "B", "value": "$(A)$(C)$$(A)"}, {"name": "C", "value": "3"},
         {"name": "D", "value": "$(MY_DB_SERVICE_HOST)"}, {"name": "A", "value": "9"},
@@ -76,7 +76,7 @@ fn values_are_expanded_from_what_came_before() {
 }
 
 #[test]
-fn references_give_values_or_say_what_is_missing() {
+fn resolves_references_or_reports_missing_ones() {
     let from = |from: Value| json!({"env": [{"name": "A", "valueFrom": from}]});
     check(from(json!({"configMapKeyRef": {"name": "cm", "key": "a"}})), Ok(&[("A", "1")]));
     check(from(json!({"secretKeyRef": {"name": "s", "key": "pass"}})), Ok(&[("A", "hunter2")]));
@@ -89,7 +89,7 @@ fn references_give_values_or_say_what_is_missing() {
 }
 
 #[test]
-fn files_in_volumes_give_values_or_say_what_is_wrong() {
+fn resolves_env_files_or_reports_errors() {
     let from = |volume: &str, path: &str, key: &str, optional: bool| {
         let from = json!({"fileKeyRef": {"volumeName": volume, "path": path, "key": key, "optional": optional}});
         json!({"env": [{"name": "X", "valueFrom": from}, {"name": "Y", "value": "<$(X)>"}]})
@@ -110,7 +110,7 @@ fn files_in_volumes_give_values_or_say_what_is_wrong() {
 }
 
 #[test]
-fn facts_of_the_pod_and_its_resources() {
+fn resolves_downward_api_fields_and_resources() {
     let field = |path: &str| json!({"env": [{"name": "A", "valueFrom": {"fieldRef": {"fieldPath": path}}}]});
     for (path, expect) in [
         ("metadata.name", "p"),
@@ -137,7 +137,7 @@ fn facts_of_the_pod_and_its_resources() {
 }
 
 #[test]
-fn whole_objects_leave_out_what_is_no_name() {
+fn env_from_skips_invalid_names() {
     let events =
         check(json!({"name": "c", "envFrom": [{"prefix": "X_", "configMapRef": {"name": "cm"}}]}), Ok(&[("X_a", "1")]));
     let text = "Keys [X_b=c] from the EnvFrom configMap n/cm were skipped since they are considered invalid environment variable names.";
@@ -145,7 +145,7 @@ fn whole_objects_leave_out_what_is_no_name() {
 }
 
 #[test]
-fn services_are_told_of_as_upstream_does() {
+fn service_variables_match_upstream() {
     check(
         json!({}),
         Ok(&[

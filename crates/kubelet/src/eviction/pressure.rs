@@ -1,5 +1,7 @@
-//! Which pod has to go where the node is short of something. Main function: [`next`].
-//! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/#pod-selection-for-kubelet-eviction>.
+//! Selects the pod to evict under node pressure.
+//!
+//! See
+//! <https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/#pod-selection-for-kubelet-eviction>.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -10,18 +12,19 @@ use crate::{
     resources::{quantity, total::total},
 };
 
-/// What a pod uses of what is short.
+/// A pod's usage of the starved resource.
 #[derive(Clone, Debug)]
 pub struct Load {
-    /// The pod; it has not ended.
+    /// A pod that has not terminated.
     pub pod: Pod,
-    /// All of it.
+    /// The pod's total usage.
     pub used: i64,
-    /// By container, as far as that is known.
+    /// Usage by container, where known.
     pub containers: BTreeMap<String, i64>,
 }
 
-/// The one that goes first: who uses more than he asked for, of those the least important, of those who is furthest past it.
+/// Returns the next pod to evict. Pods that exceed their request come first, then those with the lowest priority, then
+/// those furthest over their request.
 #[must_use]
 pub fn next(short: &Shortage, loads: &[Load]) -> Option<Eviction> {
     let past = |load: &Load| {
@@ -48,7 +51,7 @@ fn message(short: &Shortage, load: &Load) -> String {
     text
 }
 
-/// What is said of a container that uses more than it asked for.
+/// Returns the part of the message for a container that exceeds its request.
 fn consumer(container: &Container, load: &Load, resource: &str) -> Option<String> {
     let used = *load.containers.get(&container.name)?;
     let asked = quantity(&container.resources.requests, resource);
@@ -83,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn who_uses_more_than_he_asked_for_goes_first() {
+    fn evicts_pods_over_their_request_first() {
         check(&[load("keeps", 0, "100Mi", 90), load("past", 1000, "10Mi", 11)], Some("past"));
         check(&[load("important", 1000, "1Mi", 90), load("less", 0, "1Mi", 11)], Some("less"));
         check(&[load("little", 0, "50Mi", 60), load("much", 0, "1Mi", 40)], Some("much"));
@@ -93,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn the_message_is_upstreams() {
+    fn message_matches_upstream() {
         let short = Shortage { signal: Signal::Memory, least: 100 * MIB, free: 50 * MIB };
         let message = next(&short, &[load("a", 0, "10Mi", 500)]).expect("one").message;
         let expect = "The node was low on resource: memory. Threshold quantity: 100Mi, available: 50Mi. Container c was using 500Mi, \

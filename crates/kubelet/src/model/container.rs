@@ -1,4 +1,4 @@
-//! A container of a pod's spec. Main type: [`Container`].
+//! The container fields of a pod spec.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{Lifecycle, Probe, SecurityContext};
 
-/// A container, of any of the three lists.
+/// An init, main or ephemeral container.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Container {
@@ -23,56 +23,56 @@ pub struct Container {
     pub args: Vec<String>,
     /// Replaces the image's working directory.
     pub working_dir: String,
-    /// Named ports.
+    /// The declared ports.
     pub ports: Vec<ContainerPort>,
-    /// Whole objects as environment.
+    /// ConfigMaps and Secrets to import as environment variables.
     pub env_from: Vec<EnvFrom>,
-    /// Environment.
+    /// Environment variables.
     pub env: Vec<EnvVar>,
-    /// Bounds.
+    /// Requests and limits.
     pub resources: Resources,
-    /// What happens on resize.
+    /// Whether a resize restarts the container, by resource.
     pub resize_policy: Vec<ResizePolicy>,
-    /// Its own policy; `Always` on an init container makes it a sidecar.
+    /// The container's restart policy. `Always` makes an init container a sidecar.
     pub restart_policy: Option<super::RestartPolicy>,
-    /// Its own rules by exit code, before the policy.
+    /// Restart rules by exit code. They take precedence over the policy.
     pub restart_policy_rules: Vec<RestartRule>,
-    /// Mounts.
+    /// Volume mounts.
     pub volume_mounts: Vec<VolumeMount>,
-    /// Volumes that are devices.
+    /// Raw block volumes.
     pub volume_devices: Vec<VolumeDevice>,
-    /// Restart it when this fails.
+    /// The container is restarted when this probe fails.
     pub liveness_probe: Option<Probe>,
-    /// It serves when this succeeds.
+    /// The container is ready while this probe succeeds.
     pub readiness_probe: Option<Probe>,
-    /// The other probes wait for this.
+    /// The other probes start only after this one succeeds.
     pub startup_probe: Option<Probe>,
-    /// Hooks.
+    /// Lifecycle hooks.
     pub lifecycle: Lifecycle,
-    /// The file with its last words; `/dev/termination-log` if empty.
+    /// The file with the termination message. Defaults to `/dev/termination-log`.
     pub termination_message_path: String,
     /// `File` or `FallbackToLogsOnError`.
     pub termination_message_policy: String,
-    /// Security.
+    /// Container-level security settings.
     pub security_context: SecurityContext,
-    /// Give it a terminal.
+    /// Allocate a terminal.
     pub tty: bool,
-    /// Somebody may attach to its standard input.
+    /// Keep stdin open so that clients can attach.
     pub stdin: bool,
-    /// Its standard input ends when the first who attached leaves.
+    /// Close stdin when the first attached client disconnects.
     pub stdin_once: bool,
-    /// Whose process namespace an ephemeral container joins.
+    /// The container whose PID namespace an ephemeral container joins.
     pub target_container_name: String,
 }
 
 impl Container {
-    /// Whether it is an init container that keeps running (a sidecar).
+    /// Returns whether this is a sidecar, an init container that keeps running.
     #[must_use]
     pub fn is_sidecar(&self) -> bool {
         self.restart_policy == Some(super::RestartPolicy::Always)
     }
 
-    /// The number of a port given by number or name.
+    /// Resolves a port given by number or name.
     #[must_use]
     pub fn port(&self, port: &Value) -> Option<u16> {
         match port {
@@ -86,46 +86,46 @@ impl Container {
     }
 }
 
-/// A port.
+/// A container port.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ContainerPort {
     /// Name, or empty.
     pub name: String,
-    /// Number within.
+    /// The port inside the container.
     pub container_port: u16,
-    /// Number on the node; 0 is none.
+    /// The port on the node, or 0 for none.
     pub host_port: u16,
-    /// Address on the node; empty is any.
+    /// The node address to bind. Empty means all addresses.
     #[serde(rename = "hostIP")]
     pub host_ip: String,
-    /// `TCP`, `UDP` or `SCTP`; empty is TCP.
+    /// `TCP`, `UDP` or `SCTP`. Empty means TCP.
     pub protocol: String,
 }
 
-/// A rule by exit code.
+/// A restart rule that matches exit codes.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RestartRule {
     /// `Restart` or `RestartAllContainers`.
     pub action: String,
-    /// Condition, as stored.
+    /// The exit code condition, as stored.
     pub exit_codes: Value,
 }
 
 impl RestartRule {
-    /// Whether it has all containers begin anew.
+    /// Returns whether the rule restarts all containers.
     #[must_use]
     pub fn is_for_all(&self) -> bool {
         self.action == "RestartAllContainers"
     }
 }
 
-/// What happens on resize of one resource.
+/// The resize policy for one resource.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ResizePolicy {
-    /// As `cpu`.
+    /// The resource, such as `cpu`.
     pub resource_name: String,
     /// `NotRequired` or `RestartContainer`.
     pub restart_policy: String,
@@ -135,7 +135,7 @@ pub struct ResizePolicy {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct EnvFrom {
-    /// Put before every key.
+    /// A prefix for every key.
     pub prefix: String,
     /// A ConfigMap.
     pub config_map_ref: Option<ObjectRef>,
@@ -143,37 +143,37 @@ pub struct EnvFrom {
     pub secret_ref: Option<ObjectRef>,
 }
 
-/// Another object of the namespace.
+/// A reference to an object in the pod's namespace.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ObjectRef {
-    /// Its name.
+    /// The object's name.
     pub name: String,
-    /// It may be absent.
+    /// Whether the object may be missing.
     pub optional: bool,
 }
 
-/// A key of another object.
+/// A reference to a key of a ConfigMap or Secret.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct KeyRef {
-    /// Its name.
+    /// The object's name.
     pub name: String,
     /// The key.
     pub key: String,
-    /// It may be absent.
+    /// Whether the object or key may be missing.
     pub optional: bool,
 }
 
-/// A variable.
+/// An environment variable.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct EnvVar {
     /// Name.
     pub name: String,
-    /// Value, in which `$(NAME)` is replaced.
+    /// The value. `$(NAME)` references are expanded.
     pub value: String,
-    /// Where else the value comes from.
+    /// The source of the value, if `value` is empty.
     pub value_from: Option<EnvVarSource>,
 }
 
@@ -193,17 +193,17 @@ pub struct EnvVarSource {
     pub file_key_ref: Option<FileKeyRef>,
 }
 
-/// A key of a file that containers wrote.
+/// A reference to a key in an env file.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct FileKeyRef {
-    /// Which volume.
+    /// The volume's name.
     pub volume_name: String,
     /// A path within the volume.
     pub path: String,
     /// The key.
     pub key: String,
-    /// It may be absent.
+    /// Whether the file or key may be missing.
     pub optional: bool,
 }
 
@@ -211,7 +211,7 @@ pub struct FileKeyRef {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct FieldRef {
-    /// As `metadata.name`.
+    /// The field path, such as `metadata.name`.
     pub field_path: String,
 }
 
@@ -219,11 +219,11 @@ pub struct FieldRef {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ResourceFieldRef {
-    /// Whose; the container's own if empty.
+    /// The container's name. Defaults to the referencing container.
     pub container_name: String,
-    /// As `limits.cpu`.
+    /// The resource, such as `limits.cpu`.
     pub resource: String,
-    /// Unit of the result; 1 if unset or 0.
+    /// The unit of the result. Unset or 0 means 1.
     pub divisor: Value,
 }
 
@@ -231,9 +231,9 @@ pub struct ResourceFieldRef {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Resources {
-    /// At most.
+    /// Resource limits.
     pub limits: BTreeMap<String, Value>,
-    /// At least.
+    /// Resource requests.
     pub requests: BTreeMap<String, Value>,
 }
 
@@ -241,9 +241,9 @@ pub struct Resources {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct VolumeDevice {
-    /// Which volume.
+    /// The volume's name.
     pub name: String,
-    /// Where.
+    /// The device path in the container.
     pub device_path: String,
 }
 
@@ -251,17 +251,17 @@ pub struct VolumeDevice {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct VolumeMount {
-    /// Which volume.
+    /// The volume's name.
     pub name: String,
-    /// Where.
+    /// The mount path in the container.
     pub mount_path: String,
-    /// No writes.
+    /// Mount read-only.
     pub read_only: bool,
     /// `Disabled`, `IfPossible` or `Enabled`.
     pub recursive_read_only: Option<String>,
     /// A path within the volume.
     pub sub_path: String,
-    /// The same with `$(NAME)` replaced.
+    /// Like `sub_path`, with `$(NAME)` references expanded.
     pub sub_path_expr: String,
     /// `None`, `HostToContainer` or `Bidirectional`.
     pub mount_propagation: Option<String>,

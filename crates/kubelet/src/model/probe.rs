@@ -1,31 +1,31 @@
-//! Probes and hooks of a container. Main types: [`Probe`], [`Lifecycle`].
+//! The probes and lifecycle hooks of a container spec.
 
 use serde::Deserialize;
 use serde_json::Value;
 
-/// A probe. Absent numbers are the API's defaults.
+/// A probe. Missing fields have the API's defaults.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Probe {
     /// Run a command.
     pub exec: Option<ExecAction>,
-    /// Ask by HTTP.
+    /// Send an HTTP GET request.
     pub http_get: Option<HttpGet>,
-    /// Connect.
+    /// Open a TCP connection.
     pub tcp_socket: Option<TcpSocket>,
-    /// Ask by gRPC.
+    /// Call the gRPC health service.
     pub grpc: Option<GrpcAction>,
-    /// Seconds after the container's start before the first.
+    /// Seconds between the container's start and the first probe.
     pub initial_delay_seconds: i64,
-    /// Seconds it may take; 1 at least.
+    /// The timeout in seconds, at least 1.
     pub timeout_seconds: i64,
-    /// Seconds between two; 1 at least.
+    /// Seconds between probes, at least 1.
     pub period_seconds: i64,
-    /// Successes in a row that count.
+    /// Consecutive successes needed for the probe to pass.
     pub success_threshold: i64,
-    /// Failures in a row that count.
+    /// Consecutive failures needed for the probe to fail.
     pub failure_threshold: i64,
-    /// Grace of the stop that a failure causes; the pod's if unset.
+    /// The grace period when a failure stops the container. Defaults to the pod's.
     pub termination_grace_period_seconds: Option<i64>,
 }
 
@@ -50,27 +50,27 @@ impl Default for Probe {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ExecAction {
-    /// Program and arguments.
+    /// The executable and its arguments.
     pub command: Vec<String>,
 }
 
-/// A GET.
+/// An HTTP GET request.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct HttpGet {
-    /// Path, `/` if empty.
+    /// The path. Defaults to `/`.
     pub path: String,
-    /// Number or name.
+    /// The port number or name.
     pub port: Value,
-    /// Host, the pod's address if empty.
+    /// The host. Defaults to the pod's IP address.
     pub host: String,
-    /// `HTTP` or `HTTPS`; empty is HTTP.
+    /// `HTTP` or `HTTPS`. Empty means HTTP.
     pub scheme: String,
-    /// Headers.
+    /// Request headers.
     pub http_headers: Vec<Header>,
 }
 
-/// A header.
+/// An HTTP header.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Header {
@@ -80,13 +80,13 @@ pub struct Header {
     pub value: String,
 }
 
-/// A connection.
+/// A TCP connection attempt.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TcpSocket {
-    /// Number or name.
+    /// The port number or name.
     pub port: Value,
-    /// Host, the pod's address if empty.
+    /// The host. Defaults to the pod's IP address.
     pub host: String,
 }
 
@@ -94,17 +94,17 @@ pub struct TcpSocket {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GrpcAction {
-    /// Number.
+    /// The port number.
     pub port: u16,
-    /// Service, or empty.
+    /// The service name, if any.
     pub service: Option<String>,
 }
 
-/// A pause.
+/// A sleep hook.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SleepAction {
-    /// How long.
+    /// The duration in seconds.
     pub seconds: i64,
 }
 
@@ -112,24 +112,24 @@ pub struct SleepAction {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Lifecycle {
-    /// After the start.
+    /// Runs after the container starts.
     pub post_start: Option<LifecycleHandler>,
-    /// Before it is asked to end.
+    /// Runs before the stop signal is sent.
     pub pre_stop: Option<LifecycleHandler>,
-    /// Instead of SIGTERM.
+    /// The signal to send instead of SIGTERM.
     pub stop_signal: Option<String>,
 }
 
-/// A hook.
+/// A lifecycle hook.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct LifecycleHandler {
     /// Run a command.
     pub exec: Option<ExecAction>,
-    /// Ask by HTTP.
+    /// Send an HTTP GET request.
     pub http_get: Option<HttpGet>,
-    /// Wait.
+    /// Sleep.
     pub sleep: Option<SleepAction>,
-    /// Connect; kept for old objects, does nothing but fail.
+    /// Accepted for old objects. The hook always fails.
     pub tcp_socket: Option<TcpSocket>,
 }

@@ -1,4 +1,4 @@
-//! Security of a pod and of a container. Main types: [`PodSecurityContext`], [`SecurityContext`].
+//! The security contexts of a pod and its containers.
 
 use serde::Deserialize;
 
@@ -6,52 +6,52 @@ use serde::Deserialize;
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PodSecurityContext {
-    /// User of all containers.
+    /// The UID of all containers.
     pub run_as_user: Option<i64>,
-    /// Group of all containers.
+    /// The GID of all containers.
     pub run_as_group: Option<i64>,
-    /// Refuse root.
+    /// Reject containers that would run as root.
     pub run_as_non_root: Option<bool>,
-    /// Further groups.
+    /// Supplemental groups.
     pub supplemental_groups: Vec<i64>,
     /// Group that owns the volumes.
     pub fs_group: Option<i64>,
     /// `OnRootMismatch` or `Always`.
     pub fs_group_change_policy: Option<String>,
-    /// `Strict`: groups that an image's `/etc/group` names are not added.
+    /// `Strict` omits the groups from the image's `/etc/group`.
     pub supplemental_groups_policy: Option<String>,
-    /// System calls of all containers.
+    /// The seccomp profile of all containers.
     pub seccomp_profile: Option<Profile>,
-    /// What all containers may touch.
+    /// The AppArmor profile of all containers.
     pub app_armor_profile: Option<Profile>,
-    /// Kernel settings of the pod's namespaces.
+    /// Namespaced sysctls to set.
     pub sysctls: Vec<Sysctl>,
-    /// Labels, for downward use only.
+    /// SELinux labels. Parsed but not enforced.
     pub se_linux_options: Option<SeLinux>,
 }
 
-/// What confines a container.
+/// A seccomp or AppArmor profile.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Profile {
     /// `RuntimeDefault`, `Unconfined` or `Localhost`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Which one of the node's own.
+    /// The name of the profile on the node, for `Localhost`.
     pub localhost_profile: Option<String>,
 }
 
-/// A kernel setting.
+/// A sysctl.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Sysctl {
-    /// As `net.core.somaxconn`.
+    /// The name, such as `net.core.somaxconn`.
     pub name: String,
-    /// Its value.
+    /// The value.
     pub value: String,
 }
 
-/// SELinux labels; read, not used.
+/// SELinux labels. Parsed but not enforced.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SeLinux {
@@ -63,34 +63,34 @@ pub struct SeLinux {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SecurityContext {
-    /// User.
+    /// The UID.
     pub run_as_user: Option<i64>,
-    /// Group.
+    /// The GID.
     pub run_as_group: Option<i64>,
-    /// Refuse root.
+    /// Reject the container if it would run as root.
     pub run_as_non_root: Option<bool>,
     /// Capabilities.
     pub capabilities: Capabilities,
-    /// Nearly the host's root.
+    /// Run with nearly all privileges of the host's root user.
     pub privileged: bool,
-    /// `Unmasked`: all of `/proc`.
+    /// `Unmasked` exposes all of `/proc`.
     pub proc_mount: Option<String>,
-    /// The root filesystem cannot be written.
+    /// Mount the root filesystem read-only.
     pub read_only_root_filesystem: bool,
-    /// Set-user-id programs work; true if unset.
+    /// Whether setuid binaries can gain privileges. Defaults to true.
     pub allow_privilege_escalation: Option<bool>,
-    /// System calls.
+    /// The seccomp profile.
     pub seccomp_profile: Option<Profile>,
-    /// What it may touch.
+    /// The AppArmor profile.
     pub app_armor_profile: Option<Profile>,
 }
 
-/// Changes of the default set.
+/// Changes to the default capability set.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Capabilities {
-    /// Added.
+    /// Capabilities to add.
     pub add: Vec<String>,
-    /// Taken.
+    /// Capabilities to drop.
     pub drop: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! Volumes of a pod. Main type: [`Volume`]. Kinds that need a driver are read as none.
+//! The volumes of a pod spec. A volume of an unsupported type has no source set.
 
 use std::collections::BTreeMap;
 
@@ -8,39 +8,39 @@ use serde_json::Value;
 
 use super::{FieldRef, ObjectRef, ResourceFieldRef};
 
-/// A volume; one source at most is set.
+/// A volume. At most one source is set.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Volume {
     /// Name.
     pub name: String,
-    /// Empty at first.
+    /// An initially empty directory.
     pub empty_dir: Option<EmptyDir>,
-    /// A path of the node.
+    /// A path on the node.
     pub host_path: Option<HostPath>,
     /// Keys of a ConfigMap.
     pub config_map: Option<ConfigMapSource>,
     /// Keys of a Secret.
     pub secret: Option<SecretSource>,
-    /// Facts about the pod.
+    /// Fields of the pod.
     #[serde(rename = "downwardAPI")]
     pub downward_api: Option<DownwardSource>,
-    /// Several of those together.
+    /// Several sources in one directory.
     pub projected: Option<Projected>,
-    /// What is in an image.
+    /// The contents of an OCI image.
     pub image: Option<ImageSource>,
-    /// A folder of an NFS server.
+    /// An NFS export.
     pub nfs: Option<NfsSource>,
-    /// What a driver makes for the pod.
+    /// An inline CSI volume.
     pub csi: Option<CsiSource>,
-    /// What a claim is bound to.
+    /// The volume that a PersistentVolumeClaim is bound to.
     pub persistent_volume_claim: Option<ClaimSource>,
-    /// The same, of a claim that is made for the pod and goes with it.
+    /// A generic ephemeral volume, whose claim is created and deleted with the pod.
     pub ephemeral: Option<Value>,
 }
 
 impl Volume {
-    /// The claim that it is of in a pod of this name, and whether that one is made for the pod.
+    /// Returns the name of the volume's claim in the pod named `pod`, and whether the claim is ephemeral.
     #[must_use]
     pub fn claim(&self, pod: &str) -> Option<(String, bool)> {
         let made = || self.ephemeral.as_ref().map(|_| (ephemeral_claim(pod, &self.name), true));
@@ -52,7 +52,7 @@ impl Volume {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ImageSource {
-    /// As people write it.
+    /// The image reference.
     pub reference: String,
     /// `Always`, `Never` or `IfNotPresent`.
     pub pull_policy: String,
@@ -62,11 +62,11 @@ pub struct ImageSource {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct NfsSource {
-    /// Name or address.
+    /// The server's hostname or address.
     pub server: String,
-    /// What it exports.
+    /// The exported path.
     pub path: String,
-    /// No container may write to it.
+    /// Mount read-only in all containers.
     pub read_only: bool,
 }
 
@@ -76,13 +76,13 @@ pub struct NfsSource {
 pub struct CsiSource {
     /// The driver's name.
     pub driver: String,
-    /// No container may write to it.
+    /// Mount read-only in all containers.
     pub read_only: bool,
-    /// File system, if any is named.
+    /// The filesystem type, if any.
     pub fs_type: String,
-    /// What the driver is to know.
+    /// Attributes passed to the driver.
     pub volume_attributes: BTreeMap<String, String>,
-    /// What opens it.
+    /// The Secret passed to `NodePublishVolume`.
     pub node_publish_secret_ref: Option<ObjectRef>,
 }
 
@@ -92,7 +92,7 @@ pub struct CsiSource {
 pub struct ClaimSource {
     /// The claim, in the pod's namespace.
     pub claim_name: String,
-    /// No container may write to it.
+    /// Mount read-only in all containers.
     pub read_only: bool,
 }
 
@@ -102,12 +102,12 @@ pub struct ClaimSource {
 pub struct EmptyDir {
     /// `Memory` or empty.
     pub medium: String,
-    /// Bytes, as stored.
+    /// The size limit, as stored.
     pub size_limit: Option<Value>,
 }
 
 impl EmptyDir {
-    /// `sizeLimit`, where it is one: zero bounds nothing.
+    /// Returns `sizeLimit` if it is set. Zero means no limit.
     #[must_use]
     pub fn limit(&self) -> Option<Quantity> {
         Quantity::from_json(self.size_limit.as_ref()?).ok().filter(|limit| limit.nanos() > 0)
@@ -118,51 +118,51 @@ impl EmptyDir {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct HostPath {
-    /// Absolute.
+    /// The absolute path on the node.
     pub path: String,
-    /// As `DirectoryOrCreate`; empty is no check.
+    /// The type, such as `DirectoryOrCreate`. Empty skips the check.
     #[serde(rename = "type")]
     pub kind: String,
 }
 
-/// A key as a file.
+/// Maps a key to a file.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct KeyToPath {
     /// The key.
     pub key: String,
-    /// The file, relative.
+    /// The relative file path.
     pub path: String,
-    /// Its mode.
+    /// The file mode.
     pub mode: Option<u32>,
 }
 
-/// `configMap`; also a projection of one.
+/// `configMap`, as a volume or a projection.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ConfigMapSource {
-    /// Its name.
+    /// The ConfigMap's name.
     pub name: String,
-    /// Which keys; all if empty.
+    /// The keys to include. Empty means all.
     pub items: Vec<KeyToPath>,
-    /// Mode of files without one.
+    /// The mode of files that do not set one.
     pub default_mode: Option<u32>,
-    /// It may be absent.
+    /// Whether the ConfigMap may be missing.
     pub optional: bool,
 }
 
-/// `secret`; also a projection of one, which says `name`.
+/// `secret`, as a volume or a projection. A projection uses the field `name`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SecretSource {
-    /// Its name.
+    /// The Secret's name.
     #[serde(alias = "name")]
     pub secret_name: String,
-    /// Which keys; all if empty.
+    /// The keys to include. Empty means all.
     pub items: Vec<KeyToPath>,
-    /// Mode of files without one.
+    /// The mode of files that do not set one.
     pub default_mode: Option<u32>,
-    /// It may be absent.
+    /// Whether the Secret may be missing.
     pub optional: bool,
 }
 
@@ -172,21 +172,21 @@ pub struct SecretSource {
 pub struct DownwardSource {
     /// Files.
     pub items: Vec<DownwardItem>,
-    /// Mode of files without one.
+    /// The mode of files that do not set one.
     pub default_mode: Option<u32>,
 }
 
-/// A fact as a file.
+/// Maps a pod field or container resource to a file.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct DownwardItem {
-    /// The file, relative.
+    /// The relative file path.
     pub path: String,
     /// A field of the pod.
     pub field_ref: Option<FieldRef>,
     /// A resource of a container.
     pub resource_field_ref: Option<ResourceFieldRef>,
-    /// Its mode.
+    /// The file mode.
     pub mode: Option<u32>,
 }
 
@@ -194,13 +194,13 @@ pub struct DownwardItem {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Projected {
-    /// Parts; a later one wins a path.
+    /// The sources. If two have the same path, the later one wins.
     pub sources: Vec<Projection>,
-    /// Mode of files without one.
+    /// The mode of files that do not set one.
     pub default_mode: Option<u32>,
 }
 
-/// A part of `projected`.
+/// One source of a projected volume.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Projection {
@@ -208,7 +208,7 @@ pub struct Projection {
     pub config_map: Option<ConfigMapSource>,
     /// Keys of a Secret.
     pub secret: Option<SecretSource>,
-    /// Facts about the pod.
+    /// Fields of the pod.
     #[serde(rename = "downwardAPI")]
     pub downward_api: Option<DownwardSource>,
     /// A token of the pod's service account.
@@ -219,10 +219,10 @@ pub struct Projection {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TokenSource {
-    /// For whom; the API server's own if empty.
+    /// The token's audience. Defaults to the API server.
     pub audience: String,
-    /// Seconds it is valid; 3,600 if unset.
+    /// The token's lifetime in seconds. Defaults to 3,600.
     pub expiration_seconds: Option<i64>,
-    /// The file, relative.
+    /// The relative file path.
     pub path: String,
 }

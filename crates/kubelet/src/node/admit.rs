@@ -1,5 +1,6 @@
-//! Whether a pod that was bound to this node may run here: the last word, after the scheduler's. Main function: [`admit`].
-//! Reasons and messages are upstream's. Leaves out: topology, devices, and what only some schedulers know.
+//! Kubelet admission: the final check of whether a pod bound to this node can run here.
+//!
+//! Reasons and messages match upstream. Topology, devices and scheduler-specific constraints are not checked.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -21,10 +22,10 @@ use crate::{
     },
 };
 
-/// Before the message in the status of a Pod that was refused; its event goes without.
+/// The prefix of a rejected pod's status message. The Event omits it.
 pub const REJECTED: &str = "Pod was rejected: ";
 
-/// Reasons that events may have: those of the resources that every node has, and of the rules.
+/// The reasons that admission Events can have: one for each standard resource and one for each check.
 const REASONS: [&str; 13] = [
     "Evicted",
     "OutOfcpu",
@@ -41,16 +42,16 @@ const REASONS: [&str; 13] = [
     "NodeShutdown",
 ];
 
-/// A reason as events need it.
+/// Maps a rejection reason to the static string used in Events.
 #[must_use]
 pub fn reason(reason: &str) -> &'static str {
     REASONS.into_iter().find(|known| *known == reason).unwrap_or("UnexpectedAdmissionError")
 }
 
-/// Whether a pod that was bound to this node may run here beside those that do.
+/// Checks whether a pod can run on the node alongside `others`.
 ///
 /// # Errors
-/// Where it may not: `status.reason` and `status.message` of the failed Pod.
+/// Returns the `status.reason` and `status.message` of the rejected pod.
 pub fn admit(pod: &Pod, others: &[Arc<Pod>], node: &Value) -> Result<(), Verdict> {
     if let Some(verdict) = pressure(pod, node) {
         return Err(verdict);
@@ -74,7 +75,7 @@ pub fn admit(pod: &Pod, others: &[Arc<Pod>], node: &Value) -> Result<(), Verdict
     Ok(())
 }
 
-/// What a pod is told by a machine that goes down.
+/// Returns the rejection for a pod that arrives during node shutdown.
 #[must_use]
 pub fn closed() -> Verdict {
     refusal("NodeShutdown", "Pod was rejected as the node is shutting down.".to_owned())
@@ -84,8 +85,8 @@ fn refusal(reason: &str, message: String) -> Verdict {
     Verdict { reason: reason.to_owned(), message: format!("{REJECTED}{message}") }
 }
 
-/// A node that is short of something takes no more pods, but for those that keep the cluster going; one that is short of memory
-/// takes pods that have asked for some.
+/// Rejects non-critical pods under node pressure. Under memory pressure alone, only BestEffort pods without a matching
+/// toleration are rejected.
 fn pressure(pod: &Pod, node: &Value) -> Option<Verdict> {
     const MEMORY: &str = "MemoryPressure";
     let conditions = read::items(node, "/status/conditions");
@@ -100,18 +101,18 @@ fn pressure(pod: &Pod, node: &Value) -> Option<Verdict> {
     (told != [MEMORY] || !bears()).then(|| refusal(eviction::REASON, message))
 }
 
-/// What a pod asks for, by resource, in billionths.
+/// Returns a pod's requests including overhead, in billionths of a unit.
 fn requests(pod: &Pod) -> BTreeMap<String, i128> {
     let mut all = total(pod, |one| &one.requests);
     add(&mut all, &pod.spec.overhead);
     all.into_iter().map(|(name, amount)| (name, amount.nanos())).collect()
 }
 
-/// What a node lacks for a pod.
+/// A resource of which the node has too little for a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Shortage {
     pub(crate) name: String,
-    /// CPU is told in thousandths, all else in units.
+    /// CPU is in millicores, everything else in whole units.
     pub(crate) requested: i128,
     pub(crate) used: i128,
     pub(crate) capacity: i128,
@@ -127,7 +128,7 @@ impl fmt::Display for Shortage {
     }
 }
 
-/// The first resource that a node lacks for a pod beside others.
+/// Returns the first resource that is insufficient for the pod.
 pub(crate) fn shortage(pod: &Pod, others: &[Arc<Pod>], node: &Value) -> Option<Shortage> {
     let allocatable = |name: &str| {
         let amount = node.pointer("/status/allocatable").and_then(|list| list.get(name));
@@ -145,12 +146,12 @@ pub(crate) fn shortage(pod: &Pod, others: &[Arc<Pod>], node: &Value) -> Option<S
     }
     let used: Vec<BTreeMap<String, i128>> = others.iter().map(|other| requests(other)).collect();
     let wanted = requests(pod);
-    // The usual ones first, as upstream looks at them.
+    // Check the standard resources first, in upstream's order.
     let mut names: Vec<&String> = wanted.keys().collect();
     names.sort_by_key(|name| {
         ["cpu", "memory", "ephemeral-storage"].iter().position(|usual| usual == name).unwrap_or(usize::MAX)
     });
-    // What the node does not know at all (`example.com/gpu`) is for the scheduler to know.
+    // Extended resources that the node does not advertise (`example.com/gpu`) are left to the scheduler.
     let known = |name: &str| {
         !name.contains('/') || node.pointer("/status/allocatable").is_some_and(|all| all.get(name).is_some())
     };
@@ -163,7 +164,7 @@ pub(crate) fn shortage(pod: &Pod, others: &[Arc<Pod>], node: &Value) -> Option<S
     None
 }
 
-/// Port, protocol and address on the node.
+/// Returns the pod's host ports as (port, protocol, address).
 fn ports(pod: &Pod) -> impl Iterator<Item = (u16, String, String)> + use<'_> {
     let sidecars = pod.spec.init_containers.iter().filter(|one| one.is_sidecar());
     let all = pod.spec.containers.iter().chain(sidecars).flat_map(|one: &Container| &one.ports);
@@ -181,7 +182,7 @@ fn clash(a: &(u16, String, String), b: &(u16, String, String)) -> bool {
     (a.0, &a.1) == (b.0, &b.1) && (a.2 == b.2 || any(&a.2) || any(&b.2))
 }
 
-/// Whether `nodeSelector` and the required node affinity hold.
+/// Returns whether the node matches `nodeSelector` and the required node affinity.
 fn selected(pod: &Pod, node: &Value) -> bool {
     let labels: Vec<(&str, &str)> = meta::labels(node).collect();
     let has = |(key, value): (&String, &String)| labels.contains(&(key.as_str(), value.as_str()));
@@ -195,7 +196,7 @@ fn selected(pod: &Pod, node: &Value) -> bool {
     let fields = [("metadata.name", meta::name(node))];
     read::items(&pod.spec.affinity, &format!("{required}/nodeSelectorTerms")).iter().any(|term| {
         let (expressions, of_fields) = (read::items(term, "/matchExpressions"), read::items(term, "/matchFields"));
-        // A term that says nothing selects nothing.
+        // An empty term matches nothing.
         !(expressions.is_empty() && of_fields.is_empty())
             && expressions.iter().all(|one| holds(one, &labels))
             && of_fields.iter().all(|one| holds(one, &fields))
@@ -218,7 +219,7 @@ fn holds(requirement: &Value, labels: &[(&str, &str)]) -> bool {
     Requirement::new(key, operator, values).is_ok_and(|requirement| requirement.holds(value))
 }
 
-/// Whether a taint keeps the pod from running here; those against scheduling only do not.
+/// Returns whether `taint` is a `NoExecute` taint that the pod does not tolerate.
 fn repels(taint: &Value, pod: &Pod) -> bool {
     read::text(taint, "/effect") == "NoExecute" && !pod.spec.tolerations.iter().any(|one| tolerates(one, taint))
 }

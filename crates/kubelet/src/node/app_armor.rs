@@ -1,5 +1,6 @@
-//! Whether this node can confine a pod as its AppArmor profiles say. Main function: [`confine`].
-//! Spec: <https://kubernetes.io/docs/tutorials/security/apparmor/>. Leaves out the old annotations.
+//! Checks that the node can enforce a pod's AppArmor profiles. The deprecated annotations are not supported.
+//!
+//! See <https://kubernetes.io/docs/tutorials/security/apparmor/>.
 
 use api::gotext::quote;
 
@@ -9,13 +10,14 @@ use crate::{
     model::{Container, Pod},
 };
 
-/// What `RuntimeDefault` stands for: the name of the profile that containerd loads for Kubernetes. Where it has, that one counts.
+/// The profile name for `RuntimeDefault`, which is the one containerd loads for Kubernetes. If containerd has loaded
+/// it, that profile is used.
 const RUNTIME_DEFAULT: &str = "cri-containerd.apparmor.d";
 
-/// The profile of that name for nodes whose kernel has none, as `apparmor_parser` reads it.
+/// The default profile in `apparmor_parser` syntax, for nodes where it is not loaded yet.
 pub const PROFILE: &str = include_str!("runtime-default.apparmor");
 
-/// The profile of one container; `None` for what the runtime does by itself.
+/// Returns a container's profile name, or `None` to leave the choice to the runtime.
 #[must_use]
 pub fn profile<'a>(pod: &'a Pod, container: &'a Container) -> Option<&'a str> {
     let own = container.security_context.app_armor_profile.as_ref();
@@ -27,7 +29,8 @@ pub fn profile<'a>(pod: &'a Pod, container: &'a Container) -> Option<&'a str> {
     }
 }
 
-/// Whether [`PROFILE`] is to be loaded for a pod. `loaded` are the kernel's profiles; `None` where it has no AppArmor.
+/// Returns whether [`PROFILE`] must be loaded for a pod. `loaded` lists the kernel's profiles, or is `None` without
+/// AppArmor.
 #[must_use]
 pub fn lacks_default(pod: &Pod, loaded: Option<&[String]>) -> bool {
     let mut wanted = pod.all_containers().filter_map(|(_, container)| profile(pod, container));
@@ -35,11 +38,11 @@ pub fn lacks_default(pod: &Pod, loaded: Option<&[String]>) -> bool {
         && loaded.is_some_and(|all| !all.iter().any(|one| one == RUNTIME_DEFAULT))
 }
 
-/// Whether all profiles of a pod can be enforced. `loaded` are the kernel's; `None` where it has no AppArmor. `failure` says why
-/// [`PROFILE`] could not be loaded, if that was tried.
+/// Checks that all of a pod's profiles can be enforced. `loaded` lists the kernel's profiles, or is `None` without
+/// AppArmor. `failure` is the error from loading [`PROFILE`], if any.
 ///
 /// # Errors
-/// Where one cannot: `status.reason` and `status.message` of the failed Pod.
+/// Returns the `status.reason` and `status.message` of the rejected pod.
 pub fn confine(pod: &Pod, loaded: Option<&[String]>, failure: Option<&str>) -> Result<(), Verdict> {
     let mut wanted = pod.all_containers().filter_map(|(_, container)| profile(pod, container)).peekable();
     if wanted.peek().is_none() {
@@ -72,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_is_enforced_or_its_pod_refused() {
+    fn rejects_pod_if_profile_cannot_be_enforced() {
         let profile = |kind: &str| json!({"appArmorProfile": {"type": kind}});
         let local = json!({"appArmorProfile": {"type": "Localhost", "localhostProfile": "own"}});
         let none = "AppArmor is not enabled on the host";

@@ -1,5 +1,6 @@
-//! What a node says of itself: [`plan`] makes it of facts, with its conditions; its resources are in [`super::resources`].
-//! Spec: <https://kubernetes.io/docs/reference/node/node-status/>.
+//! Computes the Node's status from host information. Capacity and allocatable come from [`super::resources`].
+//!
+//! See <https://kubernetes.io/docs/reference/node/node-status/>.
 
 use std::time::Duration;
 
@@ -13,26 +14,27 @@ use crate::{
     text::later,
 };
 
-/// Pressure is told for so long at least, so that pods are not sent to and fro; upstream's number.
+/// Minimum duration of a pressure condition, to prevent flapping. Same as upstream.
 const PRESSURE_MIN: Duration = Duration::from_secs(300);
 
-/// How long a runtime that answered may be silent, as it is while it is replaced by a newer one; upstream's number.
+/// How long a runtime may be unresponsive, for example during an upgrade, before the node is NotReady. Same as
+/// upstream.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// What the Node object is to say.
+/// The desired Node status.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodePlan {
     /// `status.capacity`.
     pub capacity: ResourceList,
     /// `status.allocatable`.
     pub allocatable: ResourceList,
-    /// `status.conditions`, all of them: those of the old ones that are not ours are kept.
+    /// All of `status.conditions`, including those that other components own.
     pub conditions: Vec<Value>,
-    /// Plan again then: pressure may be over.
+    /// When to plan again because a condition may change.
     pub wake_at: Option<Timestamp>,
 }
 
-/// Capacity, what can be allocated, and conditions. `status` is the Node's, as stored.
+/// Computes capacity, allocatable and conditions. `status` is the Node's stored status.
 #[must_use]
 pub fn plan(facts: &Facts, status: &Value, now: Timestamp) -> NodePlan {
     let old = items(status, "/conditions");
@@ -72,7 +74,7 @@ fn condition(stored: Option<&Value>, kind: &str, holds: bool, told: (&str, &str)
     })
 }
 
-/// Until when a ready node counts as ready although its runtime does not answer: what runs goes on meanwhile.
+/// Returns until when a Ready node stays Ready while its runtime is unresponsive. Containers keep running meanwhile.
 fn patience(facts: &Facts, ready: Option<&Value>, now: Timestamp) -> Option<Timestamp> {
     let was_ready = ready.is_some_and(|one| one["status"] == "True");
     let until = facts.runtime_silence.as_ref().map(|silence| later(silence.since, SILENCE_MAX))?;
@@ -89,7 +91,7 @@ fn errors(facts: &Facts, patient: bool) -> Vec<String> {
     runtime.into_iter().chain(network).chain(shutdown).collect()
 }
 
-/// A lack of something.
+/// A pressure condition, with the reason and message for each state.
 struct Pressure {
     kind: &'static str,
     holds: bool,

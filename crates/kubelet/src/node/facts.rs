@@ -1,61 +1,61 @@
-//! What a machine says of itself. Main type: [`Facts`].
+//! Information about the host from which the Node status is computed.
 
 use jiff::Timestamp;
 
 use super::ResourceList;
 use crate::marks::Marks;
 
-/// What the machine says of itself.
+/// The host's capacity, free resources and health.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
-    /// CPUs, in thousandths.
+    /// CPU capacity in millicores.
     pub cpu_milli: i64,
-    /// Bytes of memory.
+    /// Total memory in bytes.
     pub memory_bytes: i64,
-    /// Huge pages that were set aside of it: bytes of a page, and how many.
+    /// Preallocated huge pages, as (page size in bytes, count).
     pub huge_pages: Vec<(i64, i64)>,
-    /// Bytes of the disk that pods write to.
+    /// Size of the filesystem that pods write to, in bytes.
     pub disk_bytes: i64,
-    /// Most pods.
+    /// Maximum number of pods.
     pub pods_max: i64,
-    /// Kept for the system, by resource.
+    /// Resources reserved for the system.
     pub reserved: ResourceList,
-    /// Bytes of memory free for pods.
+    /// Memory available to pods, in bytes.
     pub memory_bytes_free: i64,
-    /// Bytes of that disk that are free.
+    /// Free bytes on the filesystem that pods write to.
     pub disk_bytes_free: i64,
-    /// Its free inodes and all, where it has them.
+    /// That filesystem's inodes as (free, total), if it has inodes.
     pub inodes: Option<(u64, u64)>,
-    /// The disk that images are on, where it is another.
+    /// The image filesystem, if it is separate.
     pub image_disk: Option<Disk>,
-    /// What is to be left.
+    /// The eviction thresholds.
     pub marks: Marks,
-    /// Process ids in use and all, where known.
+    /// PIDs as (used, limit), if known.
     pub pids: Option<(u64, u64)>,
-    /// That the runtime does not answer, if so.
+    /// Set while the container runtime is unresponsive.
     pub runtime_silence: Option<Silence>,
-    /// Why the pods' network does not work, if so.
+    /// The error, if pod networking is not working.
     pub network_error: Option<String>,
-    /// It goes down.
+    /// Whether the node is shutting down.
     pub shutting_down: bool,
 }
 
-/// A disk.
+/// The capacity and free space of a filesystem.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Disk {
-    /// Its bytes.
+    /// Total bytes.
     pub bytes: i64,
-    /// Those that are free.
+    /// Free bytes.
     pub bytes_free: i64,
-    /// Its free inodes and all, where it has them.
+    /// Inodes as (free, total), if the filesystem has inodes.
     pub inodes: Option<(u64, u64)>,
 }
 
-/// A runtime that does not answer.
+/// A period in which the container runtime does not respond.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Silence {
-    /// What came of asking it.
+    /// The error from the runtime.
     pub why: String,
-    /// When it was first asked in vain.
+    /// When the first request failed.
     pub since: Timestamp,
 }

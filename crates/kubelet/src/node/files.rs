@@ -1,5 +1,6 @@
-//! Pods that a file of the node describes, and their mirrors at the API. Main functions: [`static_pod`], [`mirror`].
-//! Spec: <https://kubernetes.io/docs/tasks/configure-pod-container/static-pod/>.
+//! Static pods and their mirror pods.
+//!
+//! See <https://kubernetes.io/docs/tasks/configure-pod-container/static-pod/>.
 
 use api::{
     field::Errors,
@@ -12,34 +13,34 @@ use serde_json::{Value, json};
 
 use crate::text::fingerprint;
 
-/// Annotations of static pods and their mirrors.
+/// Annotations on static pods and mirror pods.
 const SOURCE: &str = "kubernetes.io/config.source";
 const HASH: &str = "kubernetes.io/config.hash";
 
-/// Why a file describes no pod.
+/// The reason why a static pod manifest is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StaticPodError {
-    /// It is neither YAML nor JSON.
+    /// The file is not valid YAML or JSON.
     #[error("{0}")]
     Syntax(String),
     /// A value has the wrong type.
     #[error(transparent)]
     Type(#[from] DecodeError),
-    /// The API would refuse it as well.
+    /// The pod fails API validation.
     #[error("{0}")]
     Invalid(String),
-    /// It is another kind of object.
-    #[error("kind {0:?} in a pod file: only Pods can be run from files")]
+    /// The object is not a Pod.
+    #[error("kind {0:?} in a static pod manifest: only Pods are supported")]
     Kind(String),
-    /// It has no name.
-    #[error("a pod file without metadata.name")]
+    /// The pod has no name.
+    #[error("the static pod manifest has no metadata.name")]
     Name,
 }
 
-/// The pod that a file's text describes: named after the node, with a uid that follows from its content.
+/// Parses a static pod manifest. The node's name is appended to the pod's name, and the UID is a hash of the contents.
 ///
 /// # Errors
-/// Where it is no pod that the API would take.
+/// Fails if the manifest is not a valid Pod.
 pub fn static_pod(text: &str, node_name: &str) -> Result<Value, StaticPodError> {
     let text = text.trim_start_matches('\u{feff}').as_bytes();
     let (file, _) = yaml::parse(text, POD.ty()).map_err(StaticPodError::Syntax)?;
@@ -51,7 +52,7 @@ pub fn static_pod(text: &str, node_name: &str) -> Result<Value, StaticPodError> 
     if errors.0.is_empty() { Ok(pod) } else { Err(StaticPodError::Invalid(errors.to_string())) }
 }
 
-/// A prefix for generated names may end in a dash; the name itself ends in the node's.
+/// Allows a trailing dash, as in `generateName`. The name itself always ends in the node's name.
 fn check_name(name: &str, _: bool) -> Vec<String> {
     names::dns1123_subdomain(&names::mask_trailing_dash(name))
 }
@@ -74,7 +75,7 @@ fn place(file: &Value, node_name: &str) -> Result<Value, StaticPodError> {
     meta::set_uid(&mut pod, hash.clone());
     annotate(&mut pod, &[(HASH, &hash), (SOURCE, "file")]);
     pod["spec"]["nodeName"] = node_name.into();
-    // No taint drives it away: nobody else would run it.
+    // Tolerate all `NoExecute` taints, because no other node would run the pod.
     let stays = json!({ "operator": "Exists", "effect": "NoExecute" });
     match pod["spec"]["tolerations"].as_array_mut() {
         Some(all) => all.push(stays),
@@ -83,20 +84,20 @@ fn place(file: &Value, node_name: &str) -> Result<Value, StaticPodError> {
     Ok(pod)
 }
 
-/// Whether a Pod only shows what a node runs by itself.
+/// Returns whether a Pod is a mirror pod.
 #[must_use]
 pub fn is_mirror(pod: &Value) -> bool {
     meta::annotation(pod, MIRROR).is_some()
 }
 
-/// Whether it shows this static pod, as its file is now.
+/// Returns whether `mirror` mirrors the current version of the static pod.
 #[must_use]
 pub fn is_mirror_of(mirror: &Value, pod: &Value) -> bool {
     let hash = meta::annotation(pod, HASH);
     hash.is_some() && meta::annotation(mirror, MIRROR) == hash
 }
 
-/// The Pod that shows a static pod at the API. It goes with the Node object of this uid.
+/// Builds the mirror pod for a static pod. It is owned by the Node with UID `node_uid`.
 #[must_use]
 pub fn mirror(pod: &Value, node_uid: &str) -> Value {
     let mut mirror = pod.clone();

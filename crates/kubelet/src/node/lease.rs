@@ -1,17 +1,20 @@
-//! How often a node renews its Lease. Main function: [`period`]. Spec: <https://kubernetes.io/docs/concepts/architecture/nodes/#node-heartbeats>.
+//! The renewal interval of the node Lease.
 //!
-//! Nobody here needs it: gossip tells who is alive. Tools read it, and go by its duration, of which a renewal takes a quarter, as upstream has it.
-//! Each renewal is a write that all voters put on their disks, so a large cluster renews more rarely, for a duration that is longer.
+//! Mesh detects node failures through gossip, so the Lease exists only for external tools. As upstream, it is renewed
+//! every quarter of its duration. Each renewal is a disk write on every voter, so large clusters renew less often and
+//! use a longer duration.
+//!
+//! See <https://kubernetes.io/docs/concepts/architecture/nodes/#node-heartbeats>.
 
 use std::time::Duration;
 
-/// Most renewals of all nodes together: two a second.
+/// Limits the whole cluster to two renewals per second.
 const NODE_SHARE: Duration = Duration::from_millis(500);
 
-/// Renewals within the duration of a Lease.
+/// Renewals per Lease duration.
 pub const RENEWALS: u32 = 4;
 
-/// Between two renewals, where a Lease is to last so long and the cluster has so many nodes.
+/// Returns the renewal interval for a Lease duration and a cluster size.
 #[must_use]
 pub fn period(duration: Duration, nodes: usize) -> Duration {
     let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
@@ -23,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn large_clusters_renew_rarely() {
+    fn large_clusters_renew_less_often() {
         let check = |duration, nodes, expect| {
             assert_eq!(period(Duration::from_secs(duration), nodes), Duration::from_secs(expect), "{duration} {nodes}");
         };

@@ -1,36 +1,37 @@
-//! What is asked of a machine's own logs: files of `/var/log`, or what services told the journal. Main type: [`LogQuery`].
-//! Spec: <https://kubernetes.io/docs/concepts/cluster-administration/system-logs/#log-query>; bounds and words are upstream's.
+//! Node log queries for files in `/var/log` and for the systemd journal. Limits and error messages match upstream.
+//!
+//! See <https://kubernetes.io/docs/concepts/cluster-administration/system-logs/#log-query>.
 
 use api::field::{Errors, Path};
 use jiff::{Timestamp, tz::TimeZone};
 
-/// Most services of a question.
+/// Maximum number of services in a query.
 const SERVICES_MAX: usize = 4;
 
-/// Longest name of a service.
+/// Maximum length of a service name.
 const SERVICE_BYTES_MAX: usize = 256;
 
-/// Most lines that are asked for by number.
+/// Maximum value of `tailLines`.
 const LINES_MAX: i64 = 100_000;
 
-/// The unit that has upstream's kubelet, and the one that has this.
+/// The systemd unit names of upstream's kubelet and of Mesh.
 const OWN: [&str; 2] = ["kubelet", "mesh"];
 
-/// What is asked for; see the file's head.
+/// A query for node logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogQuery {
-    /// A file, by its path below `/var/log`.
+    /// A file, by its path under `/var/log`.
     File(String),
-    /// Services, by the names of their units.
+    /// The journal of systemd services.
     Services {
-        /// Without `.service`.
+        /// Unit names without `.service`.
         names: Vec<String>,
-        /// What of it.
+        /// Filters for the journal.
         options: Options,
     },
 }
 
-/// Which lines of the journal.
+/// Filters that select journal entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Options {
     since: Option<Timestamp>,
@@ -40,20 +41,21 @@ pub struct Options {
     pattern: String,
 }
 
-/// Why a question is not answered.
+/// The reason why a log query is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// HTTP's word for it.
+    /// The HTTP status code.
     pub code: u16,
-    /// In upstream's words.
+    /// The message, in upstream's wording.
     pub why: String,
 }
 
 impl LogQuery {
-    /// Reads the parameters of a request, given by name; none where it asks for a path only.
+    /// Parses a request's query parameters, which `all` returns by name. Returns `None` if the request only names a
+    /// path.
     ///
     /// # Errors
-    /// Where they make no question.
+    /// Fails if the parameters are invalid.
     pub fn read(all: impl Fn(&str) -> Vec<String>) -> Result<Option<Self>, Refusal> {
         let mut errors = Errors::new();
         let asked = all("query");
@@ -155,7 +157,8 @@ impl Options {
         }
     }
 
-    /// The words for `journalctl`: users' text stays within the word of its option.
+    /// Returns the arguments for `journalctl`. User input is always part of a `--option=value` argument, so it cannot
+    /// add options.
     #[must_use]
     pub fn arguments(&self, services: &[String]) -> Vec<String> {
         let mut all: Vec<String> = ["--utc", "--no-pager", "--output=short-precise"].map(str::to_owned).into();
@@ -174,8 +177,8 @@ impl Options {
     }
 }
 
-/// Which of the services the journal knows, by the names of their units there, and which it does not. `units` is what
-/// `journalctl --field _SYSTEMD_UNIT` prints. Who asks for the kubelet means this program.
+/// Splits `services` into the units that the journal has and the rest. `units` is the output of
+/// `journalctl --field _SYSTEMD_UNIT`. A query for `kubelet` falls back to Mesh's unit.
 #[must_use]
 pub fn split(services: &[String], units: &str) -> (Vec<String>, Vec<String>) {
     let knows = |name: &str| units.lines().any(|unit| unit.strip_suffix(".service") == Some(name));
@@ -200,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn questions_are_files_or_services() {
+    fn parses_file_and_service_queries() {
         assert_eq!(read(&[]), Ok(None));
         assert_eq!(read(&[("query", "/apt\\term.log")]), Ok(Some(LogQuery::File("/apt/term.log".into()))));
         let services = |query: &[(&str, &str)], expect: &str| match read(query) {
@@ -229,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_question_is_refused() {
+    fn rejects_invalid_queries() {
         let check = |query: &[(&str, &str)], code: u16, expect: &str| {
             let refusal = read(query).expect_err(expect);
             assert_eq!((refusal.code, refusal.why.contains(expect)), (code, true), "{query:?}: {refusal:?}");
@@ -255,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_for_the_kubelet_means_this_program() {
+    fn kubelet_maps_to_mesh_unit() {
         let check = |units: &str, known: &[&str], others: &[&str]| {
             let found = split(&["kubelet".to_owned(), "ssh".to_owned()], units);
             let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();

@@ -1,5 +1,7 @@
-//! `capacity` and `allocatable` of a node. Main function: [`lists`].
-//! Spec: <https://kubernetes.io/docs/tasks/administer-cluster/reserve-compute-resources/> and `extended-resource-node` beside it.
+//! Computes a node's `capacity` and `allocatable`.
+//!
+//! See <https://kubernetes.io/docs/tasks/administer-cluster/reserve-compute-resources/> and
+//! <https://kubernetes.io/docs/tasks/administer-cluster/extended-resource-node/>.
 
 use api::{
     kinds::read::entries,
@@ -10,11 +12,11 @@ use serde_json::Value;
 use super::{ResourceList, facts::Facts};
 use crate::{marks::Signal, resources::quantity};
 
-/// Billionths in a unit.
+/// Billionths per unit.
 const NANO: i128 = 1_000_000_000;
 
-/// What there is, and what of it pods may have: all but what is reserved and what is to stay free. What others say is there
-/// (`example.com/dongle`) stays, as stored in `status`; what can be allocated of it follows its capacity.
+/// Returns capacity and allocatable. Allocatable is the capacity minus reservations and eviction thresholds. Extended
+/// resources (`example.com/dongle`) keep the capacity stored in `status`, and their allocatable amount follows it.
 pub(super) fn lists(facts: &Facts, status: &Value) -> (ResourceList, ResourceList) {
     let (mut capacity, mut allocatable) = (ResourceList::new(), ResourceList::new());
     let own = own(facts);
@@ -31,7 +33,7 @@ pub(super) fn lists(facts: &Facts, status: &Value) -> (ResourceList, ResourceLis
     (capacity, allocatable)
 }
 
-/// What this node knows of itself: name, capacity, what is to stay free.
+/// Returns (name, capacity, amount to keep free) for each resource that the node measures itself.
 fn own(facts: &Facts) -> Vec<(String, Quantity, Quantity)> {
     let units = |count: i64, format| Quantity::from_nanos(i128::from(count) * NANO, format);
     let kept = |amount| units(amount, Format::BinarySi);
@@ -59,7 +61,7 @@ fn own(facts: &Facts) -> Vec<(String, Quantity, Quantity)> {
     all
 }
 
-/// What is left for pods; never less than nothing.
+/// Returns the amount that is left for pods, at least zero.
 fn rest(facts: &Facts, name: &str, all: &Quantity, kept: Option<&Quantity>) -> Quantity {
     let reserved = quantity(&facts.reserved, name);
     let rest = reserved.iter().chain(kept).fold(all.clone(), |rest, taken| rest.minus(taken));

@@ -1,12 +1,13 @@
-//! Kernel settings that pods ask for: which of them a node lets them have. Main function: [`permit`].
-//! Spec: <https://kubernetes.io/docs/tasks/administer-cluster/sysctl-cluster/>.
+//! The allowlist for pod sysctls.
+//!
+//! See <https://kubernetes.io/docs/tasks/administer-cluster/sysctl-cluster/>.
 
 use api::gotext::quote;
 
 use super::admit::REJECTED;
 use crate::{history::Verdict, model::Pod};
 
-/// Settings that are a pod's own and harm no other; upstream's list.
+/// Upstream's safe sysctls, which are namespaced and cannot affect other pods.
 const SAFE: [&str; 12] = [
     "kernel.shm_rmid_forced",
     "net.ipv4.ip_local_port_range",
@@ -22,15 +23,15 @@ const SAFE: [&str; 12] = [
     "net.ipv4.tcp_wmem",
 ];
 
-/// Beginnings of settings that a namespace has for itself, and which.
+/// Prefixes of namespaced sysctls, with their namespace.
 const NAMESPACED: [(&str, &str); 5] =
     [("kernel.shm", "ipc"), ("kernel.msg", "ipc"), ("kernel.sem", "ipc"), ("fs.mqueue.", "ipc"), ("net.", "net")];
 
-/// Longest name.
+/// Maximum length of a sysctl name.
 const NAME_MAX: usize = 253;
 
-/// A name as plans have it: with dots between its parts, whatever separates them in the spec. A dot within a part is a slash
-/// then, as in `net.ipv4.conf.eth0/100.forwarding`.
+/// Normalizes a name to use dots as separators. A dot inside a component becomes a slash, as in
+/// `net.ipv4.conf.eth0/100.forwarding`.
 #[must_use]
 pub fn dotted(name: &str) -> String {
     let swap = |letter| match letter {
@@ -38,17 +39,18 @@ pub fn dotted(name: &str) -> String {
         '/' => '.',
         other => other,
     };
-    // The first separator tells which of the two forms it is.
+    // The first separator determines the form.
     match name.find(['.', '/']).is_some_and(|at| name[at..].starts_with('/')) {
         true => name.chars().map(swap).collect(),
         false => name.to_owned(),
     }
 }
 
-/// Whether all settings of a pod may be set here. `allowed` are those that are not safe, as [`check`] takes them.
+/// Checks that all of a pod's sysctls are allowed. `allowed` lists the permitted unsafe sysctls, in the form that
+/// [`check`] accepts.
 ///
 /// # Errors
-/// Where one may not: `status.reason` and `status.message` of the failed Pod.
+/// Returns the `status.reason` and `status.message` of the rejected pod.
 pub fn permit(pod: &Pod, allowed: &[String]) -> Result<(), Verdict> {
     let refuse = |why: String| Verdict {
         reason: "SysctlForbidden".to_owned(),
@@ -74,15 +76,15 @@ fn namespace(name: &str) -> Option<&'static str> {
     NAMESPACED.iter().find(|(start, _)| name.starts_with(start)).map(|(_, of)| *of)
 }
 
-/// Whether a name, or the beginning of names with `*` at its end, can be allowed: what it stands for must be the pod's own.
+/// Validates an allowlist entry: a name, or a prefix followed by `*`.
 ///
 /// # Errors
-/// Why not.
+/// Fails if the entry is malformed or not namespaced.
 pub fn check(pattern: &str) -> Result<(), String> {
     let start = pattern.strip_suffix('*').unwrap_or(pattern);
     let letter = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || "-_./".contains(letter);
     if pattern.len() > NAME_MAX || !start.chars().all(letter) {
-        return Err(format!("{} is no name of a sysctl: give one, or the beginning of some and *", quote(pattern)));
+        return Err(format!("{} is not a valid sysctl name: use a name, or a prefix followed by *", quote(pattern)));
     }
     match namespace(start) {
         Some(_) => Ok(()),
@@ -97,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_in_both_forms() {
+    fn accepts_dots_and_slashes() {
         let check = |name: &str, expect: &str| assert_eq!(dotted(name), expect);
         check("net.ipv4.tcp_syncookies", "net.ipv4.tcp_syncookies");
         check("net/ipv4/tcp_syncookies", "net.ipv4.tcp_syncookies");
@@ -106,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_safe_or_allowed_is_set() {
+    fn permits_only_safe_or_allowed_sysctls() {
         let check = |name: &str, host: &str, expect: Option<&str>| {
             let mut spec = json!({"securityContext": {"sysctls": [{"name": name, "value": "1"}]}});
             spec[host] = true.into();
@@ -128,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_belongs_to_the_host_cannot_be_allowed() {
+    fn host_sysctls_cannot_be_allowed() {
         for good in ["kernel.sem", "kernel.msg*", "net.*", "fs.mqueue.msg_max"] {
             assert_eq!(check(good), Ok(()));
         }

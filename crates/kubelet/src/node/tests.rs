@@ -1,4 +1,4 @@
-//! Admission, capacity, conditions and static pods, by tables.
+//! Table-driven tests of admission, capacity, conditions and static pods.
 
 use jiff::Timestamp;
 use serde_json::json;
@@ -34,7 +34,7 @@ fn check(spec: Value, others: &[Value], expect: Result<(), (&str, &str)>) {
 }
 
 #[test]
-fn resources_have_to_be_left() {
+fn rejects_pods_that_exceed_allocatable() {
     check(asks("1", "512Mi"), &[asks("1", "512Mi")], Ok(()));
     let cpu = "Node didn't have enough resource: cpu, requested: 1500, used: 1000, capacity: 2000";
     check(asks("1500m", "1Mi"), &[asks("1", "1Mi")], Err(("OutOfcpu", cpu)));
@@ -54,7 +54,7 @@ fn resources_have_to_be_left() {
 }
 
 #[test]
-fn labels_ports_and_taints_have_to_fit() {
+fn checks_affinity_host_ports_and_taints() {
     let affinity = "Predicate NodeAffinity failed: node(s) didn't match Pod's node affinity/selector";
     check(json!({"nodeSelector": {"zone": "a"}}), &[], Ok(()));
     check(json!({"nodeSelector": {"zone": "b"}}), &[], Err(("NodeAffinity", affinity)));
@@ -103,7 +103,7 @@ fn healthy() -> Facts {
 }
 
 #[test]
-fn what_is_kept_cannot_be_allocated() {
+fn allocatable_excludes_reserved_resources() {
     let mut facts = healthy();
     facts.reserved.insert("cpu".into(), json!("500m"));
     let found = plan(&facts, &Value::Null, Timestamp::UNIX_EPOCH);
@@ -121,7 +121,7 @@ fn what_is_kept_cannot_be_allocated() {
 }
 
 #[test]
-fn what_others_say_a_node_has_stays_and_can_be_allocated() {
+fn extended_resources_are_kept_and_allocatable() {
     let mut facts = healthy();
     facts.reserved.insert("example.com/dongle".into(), json!("1"));
     let check = |capacity: Value, allocatable: Value, expect: Option<(&str, &str)>| {
@@ -139,7 +139,7 @@ fn what_others_say_a_node_has_stays_and_can_be_allocated() {
 }
 
 #[test]
-fn conditions_follow_facts_and_keep_their_times() {
+fn conditions_follow_host_and_keep_transition_times() {
     let now: Timestamp = "2026-01-01T01:00:00Z".parse().unwrap();
     let check = |change: fn(&mut Facts), old: &[Value], kind: &str, expect: &str| {
         let mut facts = healthy();
@@ -213,7 +213,7 @@ fn silent(facts: &mut Facts, since: &str) {
 }
 
 #[test]
-fn a_file_makes_a_pod_and_its_mirror() {
+fn builds_static_pod_and_mirror() {
     let file = "{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {containers: [{name: c, image: i}]}}";
     let pod = static_pod(file, "n1").unwrap();
     assert_eq!(
@@ -233,15 +233,15 @@ fn a_file_makes_a_pod_and_its_mirror() {
 }
 
 #[test]
-fn a_file_that_makes_no_pod_says_why() {
+fn reports_invalid_static_pod_manifests() {
     let refused = |text: &str, why: &str| {
         let error = static_pod(text, "n1").unwrap_err().to_string();
         assert!(error.starts_with(why), "{text}: {error}");
     };
     let pod = |spec: &str, why: &str| refused(&format!("{{kind: Pod, metadata: {{name: p}}, spec: {spec}}}"), why);
-    refused("", r#"kind "" in a pod file: only Pods can be run from files"#);
-    refused("kind: Job", r#"kind "Job" in a pod file: only Pods can be run from files"#);
-    refused("kind: Pod", "a pod file without metadata.name");
+    refused("", r#"kind "" in a static pod manifest: only Pods are supported"#);
+    refused("kind: Job", r#"kind "Job" in a static pod manifest: only Pods are supported"#);
+    refused("kind: Pod", "the static pod manifest has no metadata.name");
     refused("kind: {", r#"yaml: line 1: unclosed bracket '{'"#);
     refused(
         "{kind: Pod, metadata: {name: P}, spec: {containers: [{name: c, image: i}]}}",

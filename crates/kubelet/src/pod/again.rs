@@ -1,8 +1,9 @@
-//! All containers of a pod begin anew, since one of them ended as its rule says. Main functions: [`notice`], [`advance`].
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#restart-all-containers>.
+//! Implements the `RestartAllContainers` restart rule.
 //!
-//! They are stopped at once, without hooks, and start in order, init containers too. The pod keeps its sandbox, addresses, volumes
-//! and ephemeral containers.
+//! All containers are stopped immediately, without hooks, and then start in order, including init containers. The pod
+//! keeps its sandbox, IP addresses, volumes and ephemeral containers.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#restart-all-containers>.
 
 use std::time::Duration;
 
@@ -13,11 +14,11 @@ use super::{
 };
 use crate::{model::Kind, observed::Exit, status, step::LaneKey, text::later};
 
-/// The least time from the start of the container that wants it to the next start: one that ends at once must not keep its node busy.
-/// Longer waits there are none, as upstream: some pods work off a queue this way.
+/// Minimum time between starts of the triggering container, so that one that exits immediately cannot keep the node
+/// busy. As upstream, there is no longer backoff, because some pods use this rule to work through a queue.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Notes that a container has ended so.
+/// Marks the pod as restarting if a container's exit matches the rule.
 pub(super) fn notice(run: &mut Run<'_>) {
     let history = &run.history;
     if !history.restarting && history.ending.is_none() && history.verdict.is_none() && !status::is_told_over(run) {
@@ -25,7 +26,7 @@ pub(super) fn notice(run: &mut Run<'_>) {
     }
 }
 
-/// How the container ended, if that asks for it.
+/// Returns the container's exit if it triggers a restart of all containers.
 fn wants<'a>(view: &View<'a>) -> Option<&'a Exit> {
     match view.now {
         Now::Exited(exit) if view.kind != Kind::Ephemeral && view.restarts_all(exit) => Some(exit),
@@ -33,7 +34,8 @@ fn wants<'a>(view: &View<'a>) -> Option<&'a Exit> {
     }
 }
 
-/// Stops what runs. Says whether containers may be started: they may not until all have ended.
+/// Stops the running containers during a restart. Returns whether containers may start, which is only after all have
+/// exited.
 pub(super) fn advance(run: &mut Run<'_>) -> bool {
     if !run.history.restarting {
         return true;
@@ -51,20 +53,20 @@ pub(super) fn advance(run: &mut Run<'_>) -> bool {
     true
 }
 
-/// Whether a container is yet to end; brings it closer to that.
+/// Returns whether a container has yet to stop, and plans its next step toward stopping.
 fn is_busy(run: &mut Run<'_>, view: &View<'_>) -> bool {
     let (key, now) = (LaneKey::Container(view.name().to_owned()), run.input.now);
     match (view.now, view.newest) {
         (Now::Running(_), Some(newest)) => {
             restart::stop(run, view.place(), newest.attempt, Some(0), "killing");
             if let Some(stop) = &mut run.of(view.name()).stop {
-                // It may have been given time before.
+                // An earlier stop may have granted a grace period.
                 stop.deadline = stop.deadline.min(now);
             }
         }
         (Now::Created, Some(newest)) => run.urgent(key, vec![ended::remove(newest, None)], now),
         (Now::Reading(_), _) => {}
-        // What is under way would make it.
+        // Cancel the steps in flight, which would create the container.
         _ if run.in_flight(&key) => run.urgent(key, Vec::new(), now),
         _ => return false,
     }
@@ -74,7 +76,7 @@ fn is_busy(run: &mut Run<'_>, view: &View<'_>) -> bool {
 fn must_pause(run: &mut Run<'_>, views: &[View<'_>]) -> bool {
     let now = run.input.now;
     let since = views.iter().filter_map(wants).map(|exit| exit.started_at).max();
-    // A start that is yet to come was noted before the clock went back.
+    // A start time in the future means that the clock was set back.
     let until = since.filter(|since| *since <= now).map(|since| later(since, PAUSE)).filter(|until| *until > now);
     if let Some(until) = until {
         run.wake(until);

@@ -1,5 +1,6 @@
-//! The end of a pod: deletion, deadline, refusal, or its work is done. Main functions: [`decide`], [`advance`].
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-termination>.
+//! Pod termination after deletion, eviction, a missed deadline, rejection or completion.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-termination>.
 
 use std::time::Duration;
 
@@ -19,10 +20,10 @@ use crate::{
     text::{later, seconds},
 };
 
-/// How long after the end of its grace a pod's deletion waits for the write of its last status.
+/// How long after the grace period a deletion still waits for the final status to be written.
 const STATUS_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Decides whether the pod is to end, and until when it may take.
+/// Decides whether the pod must terminate, and by when.
 pub(super) fn decide(run: &mut Run<'_>) {
     evict(run);
     deadline(run);
@@ -32,7 +33,7 @@ pub(super) fn decide(run: &mut Run<'_>) {
     let grace = if deleted { pod.metadata.deletion_grace_period_seconds.unwrap_or(own) } else { own };
     let over = run.history.verdict.is_some() || status::is_over(run);
     match &mut run.history.ending {
-        // A second deletion may shorten the grace; it never lengthens it.
+        // A second deletion can shorten the grace period but never extends it.
         Some(ending) if grace < ending.grace_seconds => {
             ending.grace_seconds = grace;
             ending.deadline = ending.deadline.min(later(now, seconds(grace)));
@@ -46,8 +47,8 @@ pub(super) fn decide(run: &mut Run<'_>) {
     }
 }
 
-/// The Pod is not deleted before its last status is written: watchers are to see how it ended. A status that the API never
-/// takes must not keep it for ever.
+/// Delays the final deletion until the last status is written, so that watchers see how the pod ended. The delay is
+/// bounded in case the API server never accepts the status.
 pub(super) fn hold(run: &mut Run<'_>) {
     let Some(until) = run.history.ending.as_ref().map(|ending| later(ending.deadline, STATUS_PATIENCE)) else { return };
     if until > run.input.now && run.take_back(|step| matches!(step, Step::Confirm { .. })) {
@@ -55,14 +56,14 @@ pub(super) fn hold(run: &mut Run<'_>) {
     }
 }
 
-/// A pod that has to go for its node's sake ends within the time that it is given.
+/// Starts terminating an evicted pod with the eviction's grace period.
 fn evict(run: &mut Run<'_>) {
     let is_over = run.history.verdict.is_some() || status::is_over(run);
     let Some(eviction) = run.input.evicted.filter(|_| !is_over) else { return };
     let (now, grace_seconds) = (run.input.now, eviction.grace_seconds);
     let deadline = later(now, seconds(grace_seconds));
     if let Some(ending) = &mut run.history.ending {
-        // It ends anyway; now it has no more time than others.
+        // The pod is already terminating, so only shorten its deadline.
         ending.deadline = ending.deadline.min(deadline);
         return;
     }
@@ -73,7 +74,7 @@ fn evict(run: &mut Run<'_>) {
     run.history.ending = Some(Ending { since: now, deadline, grace_seconds });
 }
 
-/// `activeDeadlineSeconds`.
+/// Enforces `activeDeadlineSeconds`.
 fn deadline(run: &mut Run<'_>) {
     const MESSAGE: &str = "Pod was active on the node longer than the specified deadline";
     let (Some(limit), Some(since)) = (run.input.pod.spec.active_deadline_seconds, run.history.first_seen) else {
@@ -90,7 +91,7 @@ fn deadline(run: &mut Run<'_>) {
     run.event(PodEvent::of_pod(false, "DeadlineExceeded", MESSAGE));
 }
 
-/// The next steps of a pod that ends.
+/// Plans the next steps of a terminating pod.
 pub(super) fn advance(run: &mut Run<'_>, ending: &Ending) {
     let views = run.views();
     let busy = abandon(run, &views, ending);
@@ -112,19 +113,20 @@ pub(super) fn advance(run: &mut Run<'_>, ending: &Ending) {
     }
 }
 
-/// One that was being stopped already keeps an earlier deadline.
+/// Returns a container's stop deadline. A container that was already being stopped keeps its deadline if that is
+/// earlier.
 fn stop_deadline(run: &Run<'_>, view: &View<'_>, ending: &Ending) -> jiff::Timestamp {
     let own = run.history.containers.get(view.name()).and_then(|one| one.stop.as_ref());
     let own = own.filter(|stop| Some(stop.attempt) == view.attempt()).map(|stop| stop.deadline);
     own.map_or(ending.deadline, |own| own.min(ending.deadline))
 }
 
-/// Gives up what is under way for containers that do not run; says whether anything is.
+/// Cancels the steps in flight for containers that are not running. Returns whether there are any.
 fn abandon(run: &mut Run<'_>, views: &[View<'_>], ending: &Ending) -> bool {
     let idle = views.iter().filter(|view| !matches!(view.now, Now::Running(_)));
     let keys: Vec<LaneKey> =
         idle.map(|view| LaneKey::Container(view.name().to_owned())).filter(|key| run.in_flight(key)).collect();
-    // Of one whose work is done, only what has to tell of its start is under way.
+    // In a completed pod, the only steps in flight are those that have yet to report a start. Let them finish.
     let done = run.history.verdict.is_none() && run.input.pod.metadata.deletion_timestamp.is_none();
     let given_up: &[LaneKey] = if done && ending.deadline > run.input.now { &[] } else { &keys };
     for key in given_up {
@@ -133,7 +135,8 @@ fn abandon(run: &mut Run<'_>, views: &[View<'_>], ending: &Ending) -> bool {
     !keys.is_empty()
 }
 
-/// Sidecars wait for the main containers, then stop in reverse order; when the grace is over, nobody waits.
+/// Returns whether a container may stop now. Sidecars stop after the main containers, in reverse order, unless the
+/// grace period is over.
 fn is_turn(run: &Run<'_>, view: &View<'_>, alive: &[&View<'_>], ending: &Ending) -> bool {
     if !view.is_sidecar() || ending.deadline <= run.input.now {
         return true;
@@ -146,7 +149,8 @@ fn is_turn(run: &Run<'_>, view: &View<'_>, alive: &[&View<'_>], ending: &Ending)
     })
 }
 
-/// Takes away what the pod had. Its containers stay until it is deleted, or until it is told that it was evicted; logs stay longer.
+/// Releases the pod's resources. Containers are kept until the pod is deleted or its eviction is reported. Logs are
+/// kept longer.
 fn tear_down(run: &mut Run<'_>) {
     let (observed, pod) = (run.input.observed, run.input.pod);
     if run.must_wait("teardown") || run.history.confirmed {
@@ -156,7 +160,7 @@ fn tear_down(run: &mut Run<'_>) {
     let ready = observed.sandboxes.iter().filter(|one| one.ready);
     let mut steps: Vec<Step> = ready.map(|one| Step::StopSandbox { id: one.id.clone() }).collect();
     if deleted || is_told_evicted(run) {
-        // Logs go later: somebody may still read their end.
+        // Keep the logs, because a client may still be reading them.
         steps.extend(observed.containers.iter().map(|one| ended::remove(one, None)));
     }
     if deleted {
@@ -172,13 +176,13 @@ fn tear_down(run: &mut Run<'_>) {
     }
     let since = run.history.ending.as_ref().map_or(run.input.now, |ending| ending.since);
     if !steps.is_empty() {
-        // Preparations that are still under way are given up.
+        // Cancel any setup steps that are still in flight.
         run.urgent(LaneKey::Pod, steps, since);
     }
 }
 
-/// What containers of an evicted pod wrote is what it had to go for: kept, it would fill the disk beside that of the next pod. The
-/// API knows by then how they ended.
+/// Returns whether the API already shows the pod as evicted. Its containers can then be removed, which frees the disk
+/// space that caused the eviction.
 fn is_told_evicted(run: &Run<'_>) -> bool {
     let evicted = run.history.verdict.as_ref().is_some_and(|verdict| verdict.reason == eviction::REASON);
     evicted && run.input.pod.status["phase"] == "Failed"

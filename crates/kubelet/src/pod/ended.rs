@@ -1,4 +1,4 @@
-//! Containers that ended: reading their last words, and keeping only the newest of each name. Main functions: [`read`], [`prune`].
+//! Exited containers: reads their termination messages and removes old attempts.
 
 use std::path::PathBuf;
 
@@ -15,13 +15,13 @@ use crate::{
     volume,
 };
 
-/// Most bytes of one container's last words; upstream's number.
+/// Maximum size of one container's termination message, as upstream.
 const MESSAGE_BYTES_MAX: usize = 4_096;
 
-/// Most bytes of the last words of all containers of a pod together; upstream's number.
+/// Maximum total size of a pod's termination messages, as upstream.
 const POD_BYTES_MAX: usize = 12 * 1_024;
 
-/// Reads the last words of containers that have just ended.
+/// Plans reading the termination messages of containers that have just exited.
 pub(super) fn read(run: &mut Run<'_>) {
     let count = run.input.pod.all_containers().count().max(1);
     for view in run.views() {
@@ -36,7 +36,7 @@ pub(super) fn read(run: &mut Run<'_>) {
     }
 }
 
-/// Removes containers that ended, but for the newest such of each name.
+/// Removes exited containers, except the latest exited attempt of each.
 pub(super) fn prune(run: &mut Run<'_>) {
     for view in run.views() {
         let kept = match view.now {
@@ -62,7 +62,7 @@ fn old(run: &Run<'_>, view: &View<'_>, kept: u32) -> Vec<Step> {
     own.filter(ended).map(|one| remove(one, Some(log_path(run, &one.name, one.attempt)))).collect()
 }
 
-/// Forgets a container, and its log if that is given.
+/// Returns the step that removes a container, and its log if `log` is given.
 pub(super) fn remove(one: &Container, log: Option<PathBuf>) -> Step {
     Step::RemoveContainer {
         target: Target { name: one.name.clone(), attempt: one.attempt, id: Some(one.id.clone()) },

@@ -1,4 +1,4 @@
-//! Starting one container: image, configuration, the steps. Main function: [`launch`].
+//! Starts one container: ensures its image, builds its configuration and plans the steps.
 
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
 
@@ -22,16 +22,16 @@ use crate::{
     volume,
 };
 
-/// The label that holds the resources that a container has, as JSON.
+/// The label that records a container's resources as JSON.
 pub(crate) const RESOURCES_LABEL: &str = "mesh/resources";
 
-/// Most bytes of that label: all labels together stay under 4 KiB.
+/// Maximum size of that label, so that all labels together stay under 4 KiB.
 const RESOURCES_LABEL_MAX: usize = 2_048;
 
-/// How long a failed pull is shown as such before it is shown as waiting, in seconds.
+/// Seconds for which a failed pull shows as `ErrImagePull` before it shows as `ImagePullBackOff`.
 const PULL_ERROR_SECONDS: i64 = 2;
 
-/// Starts a container that does not run, or says why it waits.
+/// Starts a container that is not running, or records why it is waiting.
 pub(super) fn launch(run: &mut Run<'_>, view: &View<'_>, sandbox: &Sandbox) {
     let key = LaneKey::Container(view.name().to_owned());
     if run.in_flight(&key) || run.must_wait(&format!("container/{}", view.name())) {
@@ -69,14 +69,14 @@ pub(super) fn launch(run: &mut Run<'_>, view: &View<'_>, sandbox: &Sandbox) {
                 run.event(PodEvent::of(true, "Failed", view.place(), format!("Error: {message}")));
             }
             if !files.0.is_empty() {
-                // Nobody tells when a file has changed.
+                // Changes to env files trigger no sync, so retry with backoff.
                 run.failed(&format!("container/{}", view.name()), &message);
             }
         }
     }
 }
 
-/// What files say of the container's variables; none while they are read, which is done for each attempt.
+/// Returns the container's env files, or `None` while they are being read. They are read again for each attempt.
 fn env_files(run: &mut Run<'_>, view: &View<'_>, attempt: u32) -> Option<EnvFiles> {
     let (input, ips) = (run.input, pod_ips(run));
     let sources = Sources { pod: input.pod, pod_ips: &ips, references: input.references, node: input.node };
@@ -100,7 +100,7 @@ fn next_attempt(run: &mut Run<'_>, view: &View<'_>) -> u32 {
     run.of(view.name()).attempts.max(after)
 }
 
-/// The pod's addresses; with the host's network, those of the host.
+/// Returns the pod's IP addresses, which are the node's for host networking.
 pub(super) fn pod_ips(run: &Run<'_>) -> Vec<IpAddr> {
     let own = run.input.observed.network.as_ref().map(|network| network.addresses.clone());
     if run.input.pod.spec.host_network { run.input.node.addresses.clone() } else { own.unwrap_or_default() }
@@ -112,7 +112,7 @@ fn post_start(run: &Run<'_>, view: &View<'_>, target: Target) -> Option<Step> {
     Some(Step::RunHook { target, hook: Hook::PostStart, action, timeout: None })
 }
 
-/// The image, if it is there; else it is pulled, or the container waits.
+/// Returns the image if it is usable. Otherwise plans a pull or records why the container is waiting.
 fn image_of<'a>(run: &mut Run<'a>, view: &View<'_>, attempt: u32) -> Option<&'a Image> {
     let (reference, now) = (&view.spec.image, run.input.now);
     let present = run.input.observed.images.get(reference);
@@ -153,7 +153,7 @@ fn pull(run: &mut Run<'_>, view: &View<'_>, attempt: u32) {
     run.lane(LaneKey::Container(view.name().to_owned()), vec![step]);
 }
 
-/// The pull goes on without them; the words are upstream's.
+/// Warns about missing pull secrets in upstream's wording. The pull proceeds without them.
 fn tell_missing_secrets(run: &mut Run<'_>) {
     let named = run.input.pod.spec.image_pull_secrets.iter().map(|one| one.name.as_str());
     let is_missing = |name: &&str| matches!(run.input.references.secret(name), Reference::Missing);
@@ -199,7 +199,7 @@ fn configure(
     let (mut env, events) = env::resolve(&sources, files, container)?;
     let hostname = volume::hostname(pod, node).0;
     if !hostname.is_empty() && !env.0.iter().any(|(name, _)| name == "HOSTNAME") {
-        // What every runtime of Kubernetes sets.
+        // Every Kubernetes runtime sets `HOSTNAME`.
         env.0.insert(0, ("HOSTNAME".to_owned(), hostname));
     }
     let seccomp = if node.config.seccomp_default { Seccomp::RuntimeDefault } else { Seccomp::Unconfined };
@@ -237,7 +237,7 @@ fn configure(
     Ok((mounts.prepare, spec))
 }
 
-/// Whose processes an ephemeral container is to see; the words are upstream's.
+/// Returns the ID of the container whose PID namespace an ephemeral container joins. The error matches upstream.
 fn beside(run: &Run<'_>, container: &Container) -> Result<Option<ContainerId>, String> {
     let target = container.target_container_name.as_str();
     let of_name = run.input.observed.containers.iter().filter(|one| one.name == target);
@@ -260,13 +260,13 @@ fn labels(view: &View<'_>) -> BTreeMap<String, String> {
     labels
 }
 
-/// The label that says what a container has.
+/// Returns the label that records a container's resources.
 pub(crate) fn resources_label(spec: &Container) -> Option<(String, String)> {
     let resources = serde_json::to_string(&spec.resources).unwrap_or_default();
     (resources.len() <= RESOURCES_LABEL_MAX).then(|| (RESOURCES_LABEL.to_owned(), resources))
 }
 
-/// The log of an attempt of a container.
+/// Returns the log path of a container attempt.
 pub(super) fn log_path(run: &Run<'_>, container: &str, attempt: u32) -> PathBuf {
     let meta = &run.input.pod.metadata;
     let dir = run.input.node.logs_dir.join(format!("{}_{}_{}", meta.namespace, meta.name, meta.uid));

@@ -1,4 +1,4 @@
-//! What is left of a pod that the API no longer has. Main function: [`plan`].
+//! Cleans up an orphaned pod, which no longer exists in the API.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,10 @@ use crate::{
     step::{Lane, LaneKey, Outcome, Step, StepResult, Target},
 };
 
-/// What failures are remembered by.
+/// The backoff key for failed steps.
 const WHAT: &str = "teardown";
 
-/// Stops what runs, then takes all away; what fails is tried again after a while.
+/// Stops the running containers, then removes everything. Failed steps are retried with backoff.
 pub(super) fn plan(
     observed: &Observed,
     history: &History,
@@ -30,7 +30,7 @@ pub(super) fn plan(
     let since = history.ending.get_or_insert(Ending { since: now, deadline: now, grace_seconds: 0 }).since;
     let mut lanes: Vec<Lane> = observed.containers.iter().filter(|one| runs(one)).map(|one| stop(one, since)).collect();
     let stopped = lanes.is_empty();
-    // What is under way for a container that does not run would make it anew.
+    // Cancel steps in flight for containers that are not running, which would create them again.
     let other = in_flight
         .iter()
         .filter(|key| matches!(key, LaneKey::Container(_)) && !lanes.iter().any(|lane| lane.key == **key));
@@ -46,7 +46,7 @@ pub(super) fn plan(
     Plan { lanes, history, finished, ..Plan::default() }
 }
 
-/// Until when nothing is tried, after a step that failed.
+/// Records a failed step and returns when the backoff ends.
 fn pause(history: &mut History, results: &[StepResult], now: Timestamp) -> Option<Timestamp> {
     let failure = results.iter().rev().find_map(|result| match &result.outcome {
         Outcome::Failed { message } => Some(message),

@@ -1,4 +1,4 @@
-//! When probes of a pod's containers run. Main function: [`schedule`]. What their answers mean is in [`crate::probe`].
+//! Schedules the probes of a pod's containers. [`crate::probe`] interprets the results.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use crate::{
     text::{later, seconds},
 };
 
-/// A probe that is due so soon runs now: the one before began a moment after the plan that asked for it.
+/// A probe that is due within this time runs now, because the previous one started slightly after it was planned.
 const SOON: Duration = Duration::from_millis(10);
 
-/// Starts the probes that are due, and wakes for the next.
+/// Starts the probes that are due and schedules a wake-up for the next.
 pub(super) fn schedule(run: &mut Run<'_>) {
     for view in run.views() {
         let probed = view.kind == Kind::Main || view.is_sidecar();
@@ -31,7 +31,8 @@ pub(super) fn schedule(run: &mut Run<'_>) {
     }
 }
 
-/// The startup probe until it has succeeded, then the others; of a pod that ends, readiness only.
+/// Returns the active probes: the startup probe until it succeeds, then the others. A terminating pod runs only
+/// readiness probes.
 fn active(run: &mut Run<'_>, view: &View<'_>) -> Vec<Sort> {
     let attempt = view.attempt().unwrap_or_default();
     let stopping = run.of(view.name()).stop.as_ref().is_some_and(|stop| stop.attempt == attempt);
@@ -64,7 +65,7 @@ fn one(run: &mut Run<'_>, view: &View<'_>, sort: Sort, since: jiff::Timestamp) {
     }
     let check = check(probe, view.spec, pod_ips(run).first().copied());
     let steps = vec![Step::Probe { target, sort, check, timeout: seconds(probe.timeout_seconds.max(1)) }];
-    // An answer like the one before makes no plan: see `probe::is_as_before`.
+    // An unchanged result does not trigger a new plan, so the probe repeats on its own.
     let again = is_settled.then(|| seconds(probe.period_seconds.max(1)));
     run.repeat(key, steps, again);
 }

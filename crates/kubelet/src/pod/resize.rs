@@ -1,4 +1,4 @@
-//! Gives containers that run what they are to have now. Main function: [`advance`].
+//! Applies in-place resizes to running containers.
 
 use api::kinds::read::plain;
 use serde_json::{Map, Value, json};
@@ -11,17 +11,17 @@ use crate::{
     step::{LaneKey, Step},
 };
 
-/// What failures of it are remembered by.
+/// The backoff key for failed resizes.
 pub(crate) const WHAT: &str = "resize";
 
-/// Whether a container runs with something else than it is to have.
+/// Returns whether a running container's resources differ from its allocated resources.
 pub(crate) fn is_due(view: &View<'_>) -> bool {
     let lasting = view.kind == Kind::Main || view.is_sidecar();
     let has = view.newest.and_then(resize::of);
     lasting && view.running_since().is_some() && has.is_some_and(|has| !resize::same(&has, &view.spec.resources))
 }
 
-/// The next steps of a resize; those containers that need a restart get theirs with it.
+/// Plans the next steps of a resize. Containers that must restart get their new resources with the restart.
 pub(super) fn advance(run: &mut Run<'_>) {
     let due: Vec<View<'_>> = run.views().into_iter().filter(is_due).collect();
     let generation = run.input.pod.metadata.generation;
@@ -40,7 +40,7 @@ pub(super) fn advance(run: &mut Run<'_>) {
     if steps.is_empty() || run.in_flight(&LaneKey::Resize) || run.must_wait(WHAT) {
         return;
     }
-    // No container may have more than its pod: that has no bounds while they change.
+    // A container's limits cannot exceed the pod's, so lift the pod's limits during the change.
     let group = resources::cgroup_parent(&run.input.node.cgroup_root, run.input.pod);
     let bounds = resources::of_pod(run.input.pod);
     let open =
@@ -58,7 +58,7 @@ fn step(run: &Run<'_>, view: &View<'_>) -> Step {
     }
 }
 
-/// What the pod is to have, as events tell it.
+/// Returns the pod's target resources in the form used in Events.
 fn told(run: &Run<'_>) -> Value {
     let shown = |resources: &Resources| {
         let lists = [("limits", &resources.limits), ("requests", &resources.requests)];

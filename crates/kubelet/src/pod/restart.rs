@@ -1,5 +1,6 @@
-//! Stopping and restarting single containers of a pod that goes on. Main functions: [`stop`], [`carry_out`], [`backoff`].
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#restart-policy>.
+//! Stops and restarts individual containers while their pod keeps running.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#restart-policy>.
 
 use std::time::Duration;
 
@@ -19,19 +20,19 @@ use crate::{
     text::{between, go_duration, later, pod_name, seconds},
 };
 
-/// The wait after the second end of a container; doubles. Upstream's number.
+/// The restart delay after a container's second exit. It doubles with each further exit, as upstream.
 const CRASH_FIRST: Duration = Duration::from_secs(10);
 
-/// A container that ran so long starts anew.
+/// The backoff resets after a container has run this long.
 const CRASH_FORGET: Duration = Duration::from_secs(600);
 
-/// The least time between asking a container to end and killing it.
+/// Minimum time between the stop signal and SIGKILL.
 pub(super) const GRACE_MIN: Duration = Duration::from_secs(2);
 
-/// Seconds of grace if a pod does not say.
+/// The default termination grace period, in seconds.
 pub(super) const GRACE_SECONDS: i64 = 30;
 
-/// A message, and that the container will be restarted if that is so.
+/// Appends "will be restarted" to a message if the restart policy allows it.
 pub(super) fn intent(run: &Run<'_>, message: String) -> String {
     match run.input.pod.spec.restart_policy {
         RestartPolicy::Never => message,
@@ -39,7 +40,7 @@ pub(super) fn intent(run: &Run<'_>, message: String) -> String {
     }
 }
 
-/// One attempt of a container is to be stopped.
+/// Requests a stop of one container attempt.
 pub(super) fn stop(run: &mut Run<'_>, (kind, name): (Kind, &str), attempt: u32, grace: Option<i64>, message: &str) {
     let grace = grace.or(run.input.pod.spec.termination_grace_period_seconds).unwrap_or(GRACE_SECONDS);
     let deadline = later(run.input.now, seconds(grace));
@@ -51,7 +52,8 @@ pub(super) fn stop(run: &mut Run<'_>, (kind, name): (Kind, &str), attempt: u32, 
     run.event(PodEvent::of(false, "Killing", (kind, name), message));
 }
 
-/// Goes on with the stops that were decided, and decides those of containers whose image was changed.
+/// Executes the requested stops, and requests one for each container whose image changed or whose resize needs a
+/// restart.
 pub(super) fn carry_out(run: &mut Run<'_>) {
     for view in run.views() {
         let (Now::Running(_), Some(newest)) = (view.now, view.newest) else { continue };
@@ -69,7 +71,7 @@ pub(super) fn carry_out(run: &mut Run<'_>) {
     }
 }
 
-/// The next step of stopping a container that runs: its hook, then the stop itself if it is its turn.
+/// Plans the next step of stopping a running container: the preStop hook, then the stop itself if `turn` is set.
 pub(super) fn lane(run: &mut Run<'_>, view: &View<'_>, deadline: Timestamp, turn: bool) {
     let (key, now) = (LaneKey::Container(view.name().to_owned()), run.input.now);
     if run.must_wait(&format!("container/{}", view.name())) {
@@ -92,14 +94,14 @@ fn crash_wait(failures: u32, most: Duration) -> Duration {
     CRASH_FIRST.saturating_mul(1 << failures.saturating_sub(1).min(16)).min(most)
 }
 
-/// Whether a container that ended has to wait before it is started again. Tells of it, and wakes in time.
+/// Returns whether an exited container is in crash loop backoff. If so, reports it and schedules a wake-up.
 pub(super) fn backoff(run: &mut Run<'_>, view: &View<'_>) -> bool {
     let Now::Exited(exit) = view.now else { return false };
     let (now, restarts) = (run.input.now, run.of(view.name()).restarts.clone());
     let wait = crash_wait(restarts.failures, run.input.node.config.crash_wait);
     let until = later(exit.finished_at, wait);
     let fresh = restarts.last_at.is_none_or(|last| between(last, exit.finished_at) > CRASH_FORGET);
-    // An end that is yet to come was noted before the clock went back: nobody knows how long ago it was.
+    // An exit time in the future means that the clock was set back, so the elapsed time is unknown.
     if fresh || until <= now || exit.finished_at > now {
         return false;
     }
@@ -113,14 +115,14 @@ pub(super) fn backoff(run: &mut Run<'_>, view: &View<'_>) -> bool {
     true
 }
 
-/// A container was made again: the next wait is longer, unless the one before ran long.
+/// Counts a restart. The next delay grows unless the previous attempt ran long enough.
 pub(super) fn count(run: &mut Run<'_>, name: &str, attempt: u32) {
     let since = run.of(name).since;
     let earlier = |one: &&Container| one.name == name && (since..attempt).contains(&one.attempt);
     let before = run.input.observed.containers.iter().filter(earlier);
     let Some(before) = before.max_by_key(|one| one.attempt) else { return };
     let ContainerState::Exited(exit) = &before.state else { return };
-    // An end that nobody saw, as by a reboot, is not its fault.
+    // An unobserved exit, as in a reboot, does not count as a crash.
     if exit.code.is_none() {
         return;
     }

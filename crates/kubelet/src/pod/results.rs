@@ -1,4 +1,4 @@
-//! What came of steps: into the history, and into events. Main function: [`digest`].
+//! Applies step results to the pod's history and turns them into Events.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::{
     text::{between, go_duration},
 };
 
-/// Last words are kept of so many attempts: the newest, and the one before, which `lastState` shows.
+/// Attempts for which termination messages are kept: the latest, and the previous one for `lastState`.
 const MESSAGES_MAX: usize = 2;
 
-/// Takes in all results.
+/// Applies all step results.
 pub(super) fn digest(run: &mut Run<'_>) {
     for result in run.input.results {
         one(run, result);
@@ -33,7 +33,7 @@ fn one(run: &mut Run<'_>, result: &StepResult) {
             let has_grown = !failure.is_some_and(|why| why.starts_with(GROWTH_FAILED));
             told(run, "volumes", if has_grown { "FailedMount" } else { "VolumeResizeFailed" }, "", failure);
         }
-        // Its success says nothing of what comes after it.
+        // Do not reset the backoff, because the following steps may still fail.
         Step::PrepareClaims if failure.is_none() => {}
         Step::PrepareClaims => {
             let prefix = "Failed to prepare dynamic resources: prepare dynamic resources: ";
@@ -56,7 +56,7 @@ fn one(run: &mut Run<'_>, result: &StepResult) {
             let attempt = run.of(name).attempts;
             not_made(run, (name, attempt), "CreateContainerConfigError", failure);
         }
-        // The plan that starts the container looks for it.
+        // The plan that starts the container consumes this result.
         Step::ReadEnvFiles { .. } => {}
         Step::CreateContainer(spec) => created(run, &spec.name, spec.attempt, failure),
         Step::StartContainer(target) => started(run, target, failure),
@@ -80,7 +80,7 @@ fn one(run: &mut Run<'_>, result: &StepResult) {
                 run.history.torn_down = true;
             }
         }
-        // Its success says nothing of what comes after it.
+        // Do not reset the backoff, because the following steps may still fail.
         Step::BoundPod { .. } if failure.is_none() => {}
         Step::BoundPod { .. } if run.history.resizing.is_none() => not_begun(run, failure),
         Step::BoundPod { .. } | Step::ResizeContainer { .. } => {
@@ -98,7 +98,7 @@ fn not_begun(run: &mut Run<'_>, failure: Option<&str>) {
     told(run, "sandbox", "FailedCreatePodSandBox", "Failed to create pod sandbox: ", failure);
 }
 
-/// Failures of machinery: wait, and tell.
+/// Updates the backoff for `what`, and records a warning Event if the step failed.
 fn told(run: &mut Run<'_>, what: &str, reason: &'static str, prefix: &str, failure: Option<&str>) {
     if let Some(message) = failure {
         run.event(PodEvent::of_pod(true, reason, format!("{prefix}{message}")));
@@ -140,7 +140,7 @@ fn pulled(run: &mut Run<'_>, result: &StepResult, reference: &str, (name, attemp
     }
 }
 
-/// Tells why a container was not made, if so.
+/// Reports why a container could not be created, if the step failed.
 fn not_made(run: &mut Run<'_>, (name, attempt): (&str, u32), reason: &str, failure: Option<&str>) {
     let (Some((kind, _)), Some(message)) = (run.input.pod.container(name), failure) else { return };
     tell_present(run, name, attempt);
@@ -159,7 +159,7 @@ fn created(run: &mut Run<'_>, name: &str, attempt: u32, failure: Option<&str>) {
     run.event(PodEvent::of(false, "Created", (kind, name), "Container created"));
 }
 
-/// The image was there already, unless it was pulled for this attempt: what comes of it is told next.
+/// Records the "already present" Event, unless the image was pulled for this attempt.
 pub(super) fn tell_present(run: &mut Run<'_>, name: &str, attempt: u32) {
     let Some((kind, spec)) = run.input.pod.container(name) else { return };
     if run.of(name).pulled_for != Some(attempt) {
@@ -169,7 +169,8 @@ pub(super) fn tell_present(run: &mut Run<'_>, name: &str, attempt: u32) {
     }
 }
 
-/// What failures to start a container that is made are remembered by. One that ended instead waits as one that crashed.
+/// Returns the backoff key for failures to start a created container. A container that exits instead uses the crash
+/// loop backoff.
 pub(super) fn start_of(container: &str) -> String {
     format!("start/{container}")
 }
@@ -192,7 +193,7 @@ fn started(run: &mut Run<'_>, target: &Target, failure: Option<&str>) {
 
 fn hooked(run: &mut Run<'_>, target: &Target, hook: Hook, failure: Option<&str>) {
     let Some((kind, _)) = run.input.pod.container(&target.name) else { return };
-    // The text of a failure may hold what a server says to the hook only.
+    // Omit the failure text, because it may contain a server response that only the hook should see.
     match (hook, failure) {
         (Hook::PostStart, None) => run.of(&target.name).started_hook = Some(target.attempt),
         (Hook::PostStart, Some(_)) => {

@@ -1,4 +1,4 @@
-//! A plan in the making. Main type: [`Run`].
+//! The mutable state of one planning run.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use crate::{
     text::later,
 };
 
-/// How often an event tells again why a container waits. Events end after an hour, and `kubectl describe` shows no other
-/// reason; upstream's kubelet comes to the same pace once its burst is spent.
+/// How often an Event repeats a container's waiting reason. Events expire after an hour, and `kubectl describe` shows
+/// the reason nowhere else. Upstream's kubelet reaches the same rate once its burst is used up.
 const TOLD_EVERY: Duration = Duration::from_secs(300);
 
-/// A plan in the making.
+/// Accumulates a plan.
 #[derive(Debug)]
 pub(crate) struct Run<'a> {
     pub(crate) input: Input<'a>,
@@ -47,26 +47,26 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Steps that displace nothing.
+    /// Adds a step sequence that never preempts another.
     pub(crate) fn lane(&mut self, key: LaneKey, steps: Vec<Step>) {
         self.repeat(key, steps, None);
     }
 
-    /// Steps that run now, and again so long afterwards for as long as nothing follows from them.
+    /// Adds a step sequence that runs now and then repeats after the given interval while its result is unchanged.
     pub(crate) fn repeat(&mut self, key: LaneKey, steps: Vec<Step>, again: Option<Duration>) {
         if !steps.is_empty() {
             self.lanes.push(Lane { key, steps, deadline: None, again });
         }
     }
 
-    /// Takes back the lanes with such a step; says whether there were any.
+    /// Removes the sequences that contain a matching step. Returns whether there were any.
     pub(crate) fn take_back(&mut self, is: fn(&Step) -> bool) -> bool {
         let before = self.lanes.len();
         self.lanes.retain(|lane| !lane.steps.iter().any(is));
         self.lanes.len() < before
     }
 
-    /// Steps that displace those of a later deadline.
+    /// Adds a step sequence that preempts one with a later deadline.
     pub(crate) fn urgent(&mut self, key: LaneKey, steps: Vec<Step>, deadline: Timestamp) {
         self.lanes.push(Lane { key, steps, deadline: Some(deadline), again: None });
     }
@@ -75,7 +75,7 @@ impl<'a> Run<'a> {
         self.events.push(event);
     }
 
-    /// Plan again then, at the latest.
+    /// Schedules the next plan for `at` at the latest.
     pub(crate) fn wake(&mut self, at: Timestamp) {
         self.wake_at = Some(self.wake_at.map_or(at, |old| old.min(at)));
     }
@@ -92,32 +92,32 @@ impl<'a> Run<'a> {
         View::of(&self.input, &self.history, kind, spec)
     }
 
-    /// All containers of the spec.
+    /// Returns views of all containers in the spec.
     pub(crate) fn views(&self) -> Vec<View<'a>> {
         self.input.pod.all_containers().map(|(kind, spec)| self.view(kind, spec)).collect()
     }
 
-    /// The newest sandbox.
+    /// Returns the latest sandbox.
     pub(crate) fn sandbox(&self) -> Option<&'a Sandbox> {
         self.input.observed.sandboxes.iter().max_by_key(|one| one.attempt)
     }
 
-    /// Something failed: not again for a while.
+    /// Records a failure and starts a backoff.
     pub(crate) fn failed(&mut self, what: &str, message: &str) {
         self.failed_for(what, message, RETRY_MAX);
     }
 
-    /// The same, for at most so long.
+    /// Records a failure and starts a backoff of at most `max_delay`.
     pub(crate) fn failed_for(&mut self, what: &str, message: &str, most: Duration) {
         self.history.lanes.entry(what.to_owned()).or_default().failed(message, self.input.now, most);
     }
 
-    /// Something succeeded.
+    /// Clears a backoff.
     pub(crate) fn succeeded(&mut self, what: &str) {
         self.history.lanes.remove(what);
     }
 
-    /// Whether something that failed is still to wait; then the plan wakes in time.
+    /// Returns whether `what` is in backoff. If so, schedules a wake-up for its end.
     pub(crate) fn must_wait(&mut self, what: &str) -> bool {
         let until = self.history.lanes.get(what).and_then(|old| old.until).filter(|until| *until > self.input.now);
         if let Some(until) = until {
@@ -126,7 +126,8 @@ impl<'a> Run<'a> {
         until.is_some()
     }
 
-    /// The container cannot be made or started now; says whether to tell of it: when that is new, and now and then.
+    /// Records why a container is waiting. Returns whether to record an Event, which is when the reason is new and
+    /// periodically after that.
     pub(crate) fn waits(&mut self, view: &View<'_>, reason: &str, message: String) -> bool {
         let (new, now) = (Some((reason.to_owned(), message)), self.input.now);
         let history = self.of(view.name());
@@ -141,7 +142,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// A history without what changes with each answer of a probe.
+/// Returns the history without the fields that change with every probe result.
 fn significant(history: &History) -> History {
     let mut history = history.clone();
     for state in history.containers.values_mut().flat_map(|one| one.probes.values_mut()) {

@@ -1,5 +1,7 @@
-//! Bringing a pod to run: volumes, devices, network, sandbox, init containers in order, then the others. Main function: [`advance`].
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/init-containers/> and `sidecar-containers` beside it.
+//! Pod startup: volumes, devices, network and sandbox, then the init containers in order, then the main containers.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/init-containers/> and
+//! <https://kubernetes.io/docs/concepts/workloads/pods/sidecar-containers/>.
 
 use std::time::Duration;
 
@@ -21,10 +23,10 @@ use crate::{
     volume::{self, Source, VolumeError, VolumeSet},
 };
 
-/// The longest time until a missing object of a volume is told of again; upstream's number.
+/// Maximum interval between Events about a volume's missing object, as upstream.
 const MISSING_MAX: Duration = Duration::from_secs(122);
 
-/// The next steps of a pod that is to run.
+/// Plans the next steps of a pod that should be running.
 pub(super) fn advance(run: &mut Run<'_>) {
     let sandbox = run.sandbox().filter(|sandbox| sandbox.ready);
     let attached = run.input.pod.spec.host_network || run.input.observed.network.is_some();
@@ -37,7 +39,7 @@ pub(super) fn advance(run: &mut Run<'_>) {
     }
 }
 
-/// What the pod's volumes are to be now; tells of what is missing.
+/// Returns the desired state of the pod's volumes, and reports missing objects.
 fn volumes(run: &mut Run<'_>) -> Option<VolumeSet> {
     let (input, ips) = (run.input, pod_ips(run));
     let sources = Sources { pod: input.pod, pod_ips: &ips, references: input.references, node: input.node };
@@ -51,7 +53,7 @@ fn volumes(run: &mut Run<'_>) -> Option<VolumeSet> {
         }
         Err((_, VolumeError::Waiting(_))) => None,
         Err((name, VolumeError::Failed(why))) => {
-            // Only telling of it waits: what is missing is used as soon as it is there.
+            // The backoff limits only the Events. The missing object is used as soon as it appears.
             if !run.must_wait("missing") {
                 let message = format!("MountVolume.SetUp failed for volume {} : {why}", api::gotext::quote(&name));
                 run.event(PodEvent::of_pod(true, "FailedMount", message.clone()));
@@ -67,10 +69,10 @@ fn stale(run: &Run<'_>, set: &VolumeSet) -> bool {
     run.input.observed.volumes != Volumes::Ready { fingerprint: set.fingerprint }
 }
 
-/// Keeps the files of volumes as the objects are.
+/// Keeps the files in volumes in sync with their source objects.
 fn refresh(run: &mut Run<'_>) {
     let Some(mut set) = volumes(run).filter(|set| stale(run, set)) else { return };
-    // Folders of a pod that runs are as they were made.
+    // Directory volumes need no update while the pod runs.
     set.volumes.retain(|one| match &one.source {
         Source::Files { .. } => true,
         Source::Driven(volume) => volume.growth.is_some(),
@@ -81,7 +83,7 @@ fn refresh(run: &mut Run<'_>) {
     }
 }
 
-/// Volumes, network, then the sandbox.
+/// Plans the volumes, the network and then the sandbox.
 fn prepare(run: &mut Run<'_>) {
     if run.in_flight(&LaneKey::Pod) {
         return;
@@ -102,7 +104,7 @@ fn prepare(run: &mut Run<'_>) {
     }
     let network = run.input.observed.network.as_ref().map(|network| network.namespace.clone());
     if network.is_none() && !run.input.pod.spec.host_network {
-        // Its address and place are known to the next plan only.
+        // The IP addresses and namespace path are known only in the next plan.
         steps.push(Step::AttachNetwork);
     } else {
         let spec = sandbox_spec(run, run.history.sandboxes, network);
@@ -142,7 +144,7 @@ fn sandbox_spec(run: &Run<'_>, attempt: u32, network: Option<std::path::PathBuf>
     }
 }
 
-/// What containerd's own pods have: any process may listen at any port of the pod, and ping.
+/// Returns the sysctls that containerd sets by default, which let any process bind any port and use ping.
 fn usual_sysctls(pod: &Pod) -> impl Iterator<Item = (String, String)> {
     let usual = [("net.ipv4.ip_unprivileged_port_start", "0"), ("net.ipv4.ping_group_range", "0 2147483647")];
     let own = !pod.spec.host_network;
@@ -174,19 +176,19 @@ fn is_initialized(run: &Run<'_>, views: &[View<'_>], sandbox: &Sandbox) -> bool 
     main || run.history.initialized == Some(sandbox.attempt)
 }
 
-/// Whether a container that does not run is to be started.
+/// Returns whether a container needs to be started.
 fn is_wanted(run: &Run<'_>, view: &View<'_>, sandbox: &Sandbox) -> bool {
     match (view.now, view.ended()) {
         (Now::Absent, _) => true,
         (Now::Created, _) => true,
         (Now::Running(_) | Now::Reading(_), _) => false,
-        // One of an earlier sandbox that had ended well stays so.
+        // A container that completed in an earlier sandbox stays completed.
         (_, Some(code)) => view.restarts(run.input.pod, code) || (view.is_sidecar() && !view.is_in(sandbox)),
         (_, None) => false,
     }
 }
 
-/// Runs init containers in order; says whether all are through.
+/// Runs the init containers in order. Returns whether all are done.
 fn initialize(run: &mut Run<'_>, views: &[View<'_>], sandbox: &Sandbox) -> bool {
     for view in views.iter().filter(|view| view.kind == Kind::Init) {
         let runs = matches!(view.now, Now::Running(_) | Now::Reading(_)) && view.is_in(sandbox);
@@ -198,7 +200,8 @@ fn initialize(run: &mut Run<'_>, views: &[View<'_>], sandbox: &Sandbox) -> bool 
         if done {
             continue;
         }
-        // One that failed is started again only if its policy says so; one of an earlier sandbox has to run here, too.
+        // A failed init container restarts only if its policy allows it. One from an earlier sandbox must run again in
+        // this one.
         let refused = view.is_in(sandbox) && view.ended().is_some_and(|code| !view.restarts(run.input.pod, code));
         if !runs && !refused {
             launch(run, view, sandbox);

@@ -1,4 +1,4 @@
-//! Pods live and end in a small world.
+//! Pod lifecycle tests against a simulated node.
 
 use serde_json::{Value, json};
 
@@ -21,18 +21,18 @@ fn spec(containers: &[Value]) -> Value {
     json!({"containers": containers, "restartPolicy": "Always", "terminationGracePeriodSeconds": 30})
 }
 
-/// `Type=Status` of all conditions.
+/// Returns all conditions as `Type=Status`.
 fn conditions(world: &World) -> Vec<String> {
     let all = world.status()["conditions"].as_array().cloned().unwrap_or_default();
     all.iter().map(|one| format!("{}={}", one["type"].as_str().unwrap(), one["status"].as_str().unwrap())).collect()
 }
 
-/// The state of a container in one word, with its restarts.
+/// Returns a container's state, restart count and readiness.
 fn state(world: &World, name: &str) -> String {
     let status = world.status();
     let lists = ["initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses"];
     let mut all = lists.iter().flat_map(|list| status[list].as_array().into_iter().flatten());
-    let one = all.find(|one| one["name"] == name).expect("it has a status");
+    let one = all.find(|one| one["name"] == name).expect("the container has a status");
     let (kind, inner) = one["state"].as_object().unwrap().iter().next().expect("one state");
     let word = inner["reason"].as_str().unwrap_or(kind);
     format!("{word} {} {}", one["restartCount"], if one["ready"] == true { "ready" } else { "unready" })

@@ -1,4 +1,4 @@
-//! A container of the spec beside what is observed of it. Main type: [`View`].
+//! Joins a container's spec with its observed state.
 
 use jiff::Timestamp;
 
@@ -11,46 +11,46 @@ use crate::{
     step::Target,
 };
 
-/// The label of a container that holds the image its spec had: a change of it makes another container.
+/// The label that records the image from the spec. If the spec's image changes, the container is replaced.
 pub(super) const IMAGE_LABEL: &str = "mesh/image";
 
-/// Exit code where nobody saw the end; as containerd's.
+/// The exit code for an unobserved exit, as in containerd.
 pub(crate) const UNSEEN: i32 = 255;
 
-/// Exit code of a container that is gone without a trace; as upstream's.
+/// The exit code for a container that has disappeared, as upstream.
 pub(crate) const LOST: i32 = 137;
 
-/// What the newest attempt of a container does.
+/// The state of a container's latest attempt.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Now<'a> {
-    /// There never was one.
+    /// No attempt was ever created.
     Absent,
-    /// There was one.
+    /// An attempt existed but has disappeared.
     Lost,
-    /// Made, not started.
+    /// Created but not started.
     Created,
-    /// It runs, since then.
+    /// Running since the given time.
     Running(Timestamp),
-    /// It has ended, and its last words are yet to be read. To all others it still runs.
+    /// Exited, but the termination message has not been read. It still counts as running elsewhere.
     Reading(&'a Exit),
-    /// It has ended.
+    /// Exited.
     Exited(&'a Exit),
 }
 
-/// A container of the spec beside what is observed of it.
+/// A container's spec together with its observed state.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct View<'a> {
     pub(crate) kind: Kind,
     pub(crate) spec: &'a Container,
     pub(crate) newest: Option<&'a observed::Container>,
-    /// The newest that ended, besides the newest of all.
+    /// The latest exited attempt before `newest`.
     pub(crate) before: Option<(&'a observed::Container, &'a Exit)>,
     pub(crate) now: Now<'a>,
-    /// It was stopped since its image has changed.
+    /// Whether the attempt was stopped because the spec changed.
     replaced: bool,
-    /// The attempt with which all containers began anew.
+    /// The first attempt after the last restart of all containers.
     since: u32,
-    /// All containers are about to begin anew.
+    /// Whether all containers are about to restart.
     restarting: bool,
 }
 
@@ -90,12 +90,12 @@ impl<'a> View<'a> {
         self.kind == Kind::Init && self.spec.is_sidecar()
     }
 
-    /// What an event about it names.
+    /// Returns the kind and name that identify the container in Events.
     pub(crate) fn place(&self) -> (Kind, &'a str) {
         (self.kind, &self.spec.name)
     }
 
-    /// The newest attempt's number.
+    /// Returns the latest attempt number.
     pub(crate) fn attempt(&self) -> Option<u32> {
         self.newest.map(|one| one.attempt)
     }
@@ -109,7 +109,7 @@ impl<'a> View<'a> {
         self.newest.is_some_and(|one| one.sandbox == sandbox.id)
     }
 
-    /// Since when it runs; also while its last words are read.
+    /// Returns when the container started, if it is running or its termination message is being read.
     pub(crate) fn running_since(&self) -> Option<Timestamp> {
         match self.now {
             Now::Running(since) => Some(since),
@@ -118,7 +118,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// How it ended, if it did.
+    /// Returns the exit code, if the container has exited.
     pub(crate) fn ended(&self) -> Option<i32> {
         match self.now {
             Now::Exited(exit) => Some(exit.code.unwrap_or(UNSEEN)),
@@ -127,7 +127,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Whether it is to be started again after it ended with this code.
+    /// Returns whether the container restarts after exiting with `code`.
     pub(crate) fn restarts(&self, pod: &Pod, code: i32) -> bool {
         let spec = self.spec;
         if self.kind == Kind::Ephemeral {
@@ -143,22 +143,22 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The rule for an exit code: the first that fits.
+    /// Returns the first restart rule that matches `code`.
     fn rule(&self, code: i32) -> Option<&'a RestartRule> {
         self.spec.restart_policy_rules.iter().find(|rule| matches(&rule.exit_codes, code))
     }
 
-    /// Whether all containers are to begin anew after it ended so.
+    /// Returns whether this exit triggers a restart of all containers.
     pub(crate) fn restarts_all(&self, exit: &Exit) -> bool {
         self.rule(exit.code.unwrap_or(UNSEEN)).is_some_and(RestartRule::is_for_all)
     }
 
-    /// Whether an earlier attempt had to go since another container wanted all to begin anew.
+    /// Returns whether an earlier attempt was stopped because another container triggered a restart of all.
     pub(crate) fn was_swept(&self, one: &observed::Container, exit: &Exit) -> bool {
         one.attempt < self.since && !self.restarts_all(exit)
     }
 
-    /// Whether it serves as far as its start goes: its startup probe has succeeded and its hook has ended.
+    /// Returns whether the startup probe has succeeded and the postStart hook has finished.
     pub(crate) fn started(&self, input: &Input<'_>, history: &History) -> bool {
         let Some(attempt) = self.attempt().filter(|_| self.running_since().is_some()) else { return false };
         let probed = crate::probe::Sort::Startup.of(self.spec).is_none()
@@ -166,14 +166,14 @@ impl<'a> View<'a> {
         probed && !self.hook_runs(input, history)
     }
 
-    /// Whether its postStart hook is under way.
+    /// Returns whether the postStart hook is running.
     pub(crate) fn hook_runs(&self, input: &Input<'_>, history: &History) -> bool {
         let key = crate::LaneKey::Container(self.spec.name.clone());
         let ended = history.containers.get(self.name()).is_some_and(|one| one.started_hook == self.attempt());
         self.spec.lifecycle.post_start.is_some() && !ended && input.in_flight.contains(&key)
     }
 
-    /// Whether it is ready, as far as it and its probes go.
+    /// Returns whether the container is ready.
     pub(crate) fn ready(&self, input: &Input<'_>, history: &History) -> bool {
         let regular_init = self.kind == Kind::Init && !self.is_sidecar();
         if regular_init {
@@ -186,17 +186,17 @@ impl<'a> View<'a> {
     }
 }
 
-/// Whether the spec has changed in a way that takes another container.
+/// Returns whether a spec change requires a new container.
 pub(crate) fn is_other(one: &observed::Container, spec: &Container) -> bool {
     has_other_image(one, spec) || resize::restarts(one, spec)
 }
 
-/// The same, for its image alone.
+/// Returns whether the spec's image differs from the container's.
 pub(crate) fn has_other_image(one: &observed::Container, spec: &Container) -> bool {
     one.labels.get(IMAGE_LABEL).is_some_and(|image| *image != spec.image)
 }
 
-/// What counts now of a probe of an attempt.
+/// Returns the current result of a probe for an attempt.
 pub(crate) fn result(history: &History, name: &str, sort: crate::probe::Sort, attempt: u32) -> Option<bool> {
     let state = history.containers.get(name)?.probes.get(&sort)?;
     state.result.filter(|_| state.attempt == attempt)

@@ -1,4 +1,4 @@
-//! What a probe or hook asks, with named ports and the pod's address looked up. Main functions: [`check`], [`hook`].
+//! Resolves the named ports and pod address in probe and hook actions.
 
 use std::net::IpAddr;
 
@@ -12,7 +12,7 @@ use crate::{
     text::seconds,
 };
 
-/// What a probe does, with names and addresses looked up.
+/// Returns a probe's resolved action.
 #[must_use]
 pub fn check(probe: &Probe, container: &Container, pod_ip: Option<IpAddr>) -> Check {
     if let Some(exec) = &probe.exec {
@@ -35,7 +35,7 @@ pub fn check(probe: &Probe, container: &Container, pod_ip: Option<IpAddr>) -> Ch
     }
 }
 
-/// What a hook does, with names and addresses looked up.
+/// Returns a hook's resolved action.
 #[must_use]
 pub fn hook(handler: &LifecycleHandler, container: &Container, pod_ip: Option<IpAddr>) -> HookAction {
     if let Some(exec) = &handler.exec {
@@ -62,7 +62,7 @@ fn http(get: &HttpGet, container: &Container, pod_ip: Option<IpAddr>, agent: &st
             headers.push((name.to_owned(), value.to_owned()));
         }
     }
-    // An empty value means that it is not to be sent.
+    // An empty value suppresses the default header.
     headers.retain(|(name, value)| {
         !(value.is_empty() && ["user-agent", "accept"].contains(&name.to_lowercase().as_str()))
     });
@@ -77,7 +77,7 @@ fn impossible(port: Option<u16>, wanted: &Value) -> Check {
     let message = match (port, wanted) {
         (None, Value::String(name)) => format!("strconv.Atoi: parsing {}: invalid syntax", quote(name)),
         (None, other) => format!("invalid port number: {other}"),
-        (Some(_), _) => "the pod has no address yet".to_owned(),
+        (Some(_), _) => "the pod has no IP address yet".to_owned(),
     };
     Check::Impossible { message }
 }

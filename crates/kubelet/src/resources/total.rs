@@ -1,5 +1,6 @@
-//! What the containers of a pod ask for, or are bound to, together. Main function: [`total`].
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/init-containers/#resource-sharing-within-containers>.
+//! Sums the requests or limits of a pod's containers.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/init-containers/#resource-sharing-within-containers>.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +13,8 @@ use crate::model::{Pod, Resources as Wanted};
 /// Amounts by resource.
 pub(crate) type Amounts = BTreeMap<String, Quantity>;
 
-/// Requests or limits (`of`) of a pod, without its overhead: of containers that run at the same time the sum, else the most that
-/// one of them has. What the pod itself says counts over that.
+/// Returns a pod's effective requests or limits, as selected by `of`, without overhead. This is the largest sum over
+/// containers that run at the same time. Pod-level resources override it.
 pub(crate) fn total(pod: &Pod, of: fn(&Wanted) -> &BTreeMap<String, Value>) -> Amounts {
     let (mut running, mut sidecars, mut most) = (Amounts::new(), Amounts::new(), Amounts::new());
     for one in &pod.spec.containers {
@@ -25,7 +26,7 @@ pub(crate) fn total(pod: &Pod, of: fn(&Wanted) -> &BTreeMap<String, Value>) -> A
             add(&mut sidecars, of(&one.resources));
             raise(&mut most, &sidecars);
         } else {
-            // It runs beside the sidecars that were started before it.
+            // An init container runs alongside the sidecars that started before it.
             let mut beside = sidecars.clone();
             add(&mut beside, of(&one.resources));
             raise(&mut most, &beside);

@@ -1,5 +1,6 @@
-//! `status.conditions`. Main function: [`render`].
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-conditions>.
+//! Computes a Pod's `status.conditions`.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-conditions>.
 
 use api::{condition, gotext::quote, kinds::read};
 use serde_json::{Map, Value, json};
@@ -12,7 +13,7 @@ use crate::{
     shutdown,
 };
 
-/// A condition without its times.
+/// A condition without timestamps.
 struct Condition {
     kind: &'static str,
     holds: bool,
@@ -24,7 +25,7 @@ fn condition(kind: &'static str, holds: bool, reason: &'static str, message: Str
     Condition { kind, holds, reason, message }
 }
 
-/// All conditions: the kubelet's own, then those of others as they are.
+/// Returns the kubelet's conditions, followed by the unchanged conditions of other writers.
 pub(super) fn render(run: &Run<'_>, phase: Phase, status: &Map<String, Value>) -> Vec<Value> {
     let old = read::items(&run.input.pod.status, "/conditions");
     let ready = containers_ready(run, phase, status);
@@ -44,7 +45,7 @@ pub(super) fn render(run: &Run<'_>, phase: Phase, status: &Map<String, Value>) -
     all
 }
 
-/// The time of the last change is kept while the status stays.
+/// Renders a condition. The transition time is preserved while the status is unchanged.
 fn timed(run: &Run<'_>, one: &Condition, stored: Option<&Value>) -> Value {
     let status = if one.holds { "True" } else { "False" };
     let planned = run.history.last_status.as_ref().map(|status| read::items(status, "/conditions"));
@@ -59,10 +60,10 @@ fn timed(run: &Run<'_>, one: &Condition, stored: Option<&Value>) -> Value {
     })
 }
 
-/// Conditions that are there only while there is something to say.
+/// Conditions that are present only during a resize.
 const RESIZE: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
 
-/// What becomes of a resize: it waits, or it is being carried out.
+/// Returns the conditions for a pending or ongoing resize.
 fn resizing(run: &Run<'_>) -> Vec<Condition> {
     let [pending, running] = RESIZE;
     let waits = run.input.pending.map(|why| condition(pending, true, why.reason, why.message.clone()));
@@ -72,7 +73,8 @@ fn resizing(run: &Run<'_>) -> Vec<Condition> {
     waits.into_iter().chain(runs.then(|| condition(running, true, reason, failure.unwrap_or_default()))).collect()
 }
 
-/// A pod that had to go for its node's sake: whoever counts failures does not count it.
+/// Returns `DisruptionTarget` for a pod that was evicted or terminated by a node shutdown, so that failure policies can
+/// ignore it.
 fn disrupted(run: &Run<'_>) -> Option<Condition> {
     let verdict = run.history.verdict.as_ref().filter(|one| {
         [eviction::REASON, shutdown::REASON].contains(&&*one.reason) && !one.message.starts_with(REJECTED)
@@ -80,7 +82,7 @@ fn disrupted(run: &Run<'_>) -> Option<Condition> {
     verdict.map(|one| condition("DisruptionTarget", true, "TerminationByKubelet", one.message.clone()))
 }
 
-/// Whether all containers are to begin anew; told of pods that have a rule for it.
+/// Returns `AllContainersRestarting` for pods that have a `RestartAllContainers` rule.
 fn restarting(run: &Run<'_>, phase: Phase) -> Option<Condition> {
     const KIND: &str = "AllContainersRestarting";
     let rules = run.input.pod.all_containers().flat_map(|(_, one)| &one.restart_policy_rules);
@@ -155,7 +157,7 @@ fn containers_ready(run: &Run<'_>, phase: Phase, status: &Map<String, Value>) ->
     condition(KIND, false, "ContainersNotReady", format!("containers with unready status: {}", names(&unready)))
 }
 
-/// Ready: the containers are, and all gates are open.
+/// Returns `Ready`, which requires ready containers and all readiness gates.
 fn pod_ready(run: &Run<'_>, containers: &Condition, old: &[Value]) -> Condition {
     const KIND: &str = "Ready";
     if !containers.holds {

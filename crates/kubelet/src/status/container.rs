@@ -1,4 +1,4 @@
-//! `containerStatuses`. Main function: [`render`].
+//! Computes a Pod's `containerStatuses`.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::{
     resize,
 };
 
-/// The status of one container. `prior` is what was told before.
+/// Returns one container's status. `prior` is the previously reported status.
 pub(super) fn render(run: &Run<'_>, view: &View<'_>, prior: Option<&Value>) -> Value {
     if let (Now::Lost, Some(prior)) = (view.now, prior)
         && let Some(kept) = of_lost(run, prior)
@@ -60,7 +60,7 @@ pub(super) fn render(run: &Run<'_>, view: &View<'_>, prior: Option<&Value>) -> V
     Value::Object(status)
 }
 
-/// One that is gone, as when its pod is taken away, keeps its end.
+/// Keeps the final status of a container that has been removed, for example during pod teardown.
 fn of_lost(run: &Run<'_>, prior: &Value) -> Option<Value> {
     let ended = prior.pointer("/state/terminated").is_some();
     let waiting = prior.pointer("/state/waiting").is_some() && run.history.ending.is_some();
@@ -68,7 +68,7 @@ fn of_lost(run: &Run<'_>, prior: &Value) -> Option<Value> {
 }
 
 fn restarts(run: &Run<'_>, view: &View<'_>) -> u32 {
-    // One that is to begin anew counts as restarted already.
+    // A container that is about to restart with all others already counts as restarted.
     let known = |one: &ContainerHistory| one.attempts.saturating_sub(u32::from(one.attempts > one.since));
     view.attempt().unwrap_or_else(|| run.history.containers.get(view.name()).map_or(0, known))
 }
@@ -77,7 +77,7 @@ fn container_id(run: &Run<'_>, one: &Container) -> String {
     format!("{}://{}", run.input.node.runtime, one.id)
 }
 
-/// `state` and `lastState`.
+/// Returns `state` and `lastState`.
 fn states(run: &Run<'_>, view: &View<'_>) -> (Value, Option<Value>) {
     let ended = |one: &Container, exit: &Exit| json!({"terminated": terminated(run, one, exit)});
     let before = view.before.map(|(one, exit)| if view.was_swept(one, exit) { swept() } else { ended(one, exit) });
@@ -105,7 +105,7 @@ fn states(run: &Run<'_>, view: &View<'_>) -> (Value, Option<Value>) {
     }
 }
 
-/// The end of one that is not there.
+/// Returns the terminated state of a container that cannot be found.
 pub(super) fn gone() -> Value {
     json!({"terminated": {
         "exitCode": LOST, "reason": "ContainerStatusUnknown",
@@ -113,7 +113,7 @@ pub(super) fn gone() -> Value {
     }})
 }
 
-/// The end of one that had to go although it did nothing wrong.
+/// Returns the terminated state of a container that was stopped by `RestartAllContainers`.
 fn swept() -> Value {
     json!({"terminated": {
         "exitCode": LOST, "reason": "RestartingAllContainers",
@@ -146,7 +146,7 @@ fn terminated(run: &Run<'_>, one: &Container, exit: &Exit) -> Value {
     })
 }
 
-/// What it has, and what it is to have; that alone where it does not run.
+/// Adds the actual and the allocated resources. A container that is not running reports the allocated ones for both.
 fn resources(view: &View<'_>, status: &mut Map<String, Value>) {
     let given = &view.spec.resources;
     let running = view.newest.filter(|_| matches!(view.now, Now::Running(_)));

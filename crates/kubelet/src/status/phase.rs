@@ -1,5 +1,6 @@
-//! `status.phase`. Main function: [`of`].
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-phase>.
+//! Computes a Pod's `status.phase`.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-phase>.
 
 use crate::{
     model::{Kind, RestartPolicy},
@@ -12,18 +13,18 @@ use crate::{
 /// `status.phase`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Not all containers have run.
+    /// Not all containers have started.
     Pending,
-    /// All have run, and one does or will again.
+    /// All containers have started, and at least one is running or will restart.
     Running,
-    /// All have ended well for good.
+    /// All containers have succeeded and will not restart.
     Succeeded,
-    /// All have ended for good, one of them not well.
+    /// All containers have terminated and will not restart, and at least one failed.
     Failed,
 }
 
 impl Phase {
-    /// As in the API.
+    /// Returns the API's name for the phase.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -34,7 +35,7 @@ impl Phase {
         }
     }
 
-    /// Whether it stays.
+    /// Returns whether the phase is final.
     #[must_use]
     pub const fn is_terminal(self) -> bool {
         matches!(self, Self::Succeeded | Self::Failed)
@@ -45,7 +46,7 @@ impl Phase {
     }
 }
 
-/// The phase that follows from the containers. `over`: none of them is started again.
+/// Derives the phase from the containers. `terminating` means that none will restart.
 pub(super) fn of(run: &Run<'_>, views: &[View<'_>], over: bool) -> Phase {
     if let Some(phase) = of_init(run, views) {
         return phase;

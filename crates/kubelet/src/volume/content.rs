@@ -1,4 +1,4 @@
-//! Files of volumes that are made from objects. Main function: [`items`].
+//! Builds the files of ConfigMap, Secret and downward API volumes.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::{
     observed::Reference,
 };
 
-/// Mode of a file whose volume has none.
+/// The default file mode.
 pub(super) const DEFAULT_MODE: u32 = 0o644;
 
 pub(super) fn config_map(sources: &Sources<'_>, one: &ConfigMapSource, mode: u32) -> Result<Vec<File>, VolumeError> {
@@ -50,7 +50,7 @@ pub(super) fn found<'a>(
     }
 }
 
-/// The chosen keys as files; all of them if none is chosen.
+/// Maps the selected keys to files, or all keys if none is selected.
 fn items(
     mut data: BTreeMap<String, Vec<u8>>,
     chosen: &[KeyToPath],
@@ -67,7 +67,7 @@ fn items(
     for item in chosen {
         match data.remove(&item.key) {
             Some(bytes) => {
-                // A key may be wanted at several paths.
+                // A key may be mapped to several paths.
                 data.insert(item.key.clone(), bytes.clone());
                 files.push(file(item.path.clone(), item.mode.unwrap_or(mode), bytes));
             }

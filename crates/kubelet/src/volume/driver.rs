@@ -1,5 +1,6 @@
-//! Volumes that a driver of CSI mounts, of a claim or a pod's own. Main type: [`Driven`].
-//! Spec: <https://github.com/container-storage-interface/spec/blob/master/spec.md>.
+//! Describes persistent and inline CSI volumes.
+//!
+//! See <https://github.com/container-storage-interface/spec/blob/master/spec.md>.
 
 use std::collections::BTreeMap;
 
@@ -9,36 +10,36 @@ use serde_json::Value;
 
 use crate::model::CsiSource;
 
-/// See the file's head. What the driver itself wants is in its CSIDriver object, which is read when it mounts.
+/// A volume that a CSI driver mounts. Driver-wide settings are read from the CSIDriver object at mount time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Driven {
     /// The driver's name.
     pub driver: String,
-    /// What the driver calls it; empty for one that is the pod's own.
+    /// The volume handle. Empty for an inline volume.
     pub handle: String,
-    /// Name of the PersistentVolume, else that of the volume in its pod.
+    /// The name of the PersistentVolume, or of the inline volume.
     pub name: String,
     /// `readOnly` of the pod's volume.
     pub read_only: bool,
-    /// File system, if any is named.
+    /// The filesystem type, if any.
     pub fs_type: String,
-    /// What the driver is to know.
+    /// The volume attributes passed to the driver.
     pub attributes: BTreeMap<String, String>,
-    /// `ReadWriteOnce` and others.
+    /// The access modes, such as `ReadWriteOnce`.
     pub access_modes: Vec<String>,
-    /// How it is to be mounted.
+    /// Mount options.
     pub options: Vec<String>,
-    /// It is a device, not a file system.
+    /// Whether this is a raw block volume.
     pub is_device: bool,
-    /// Its files are given to the pod's group only where the folder itself is not the group's yet.
+    /// `OnRootMismatch`: apply `fsGroup` only if the top directory does not have it yet.
     pub root_only: bool,
-    /// What opens it as it is staged, published, grown.
+    /// The Secrets for staging, publishing and expanding.
     pub secrets: Secrets,
-    /// The claim whose volume has grown, which its file system has not yet.
+    /// Set if the volume was expanded but its filesystem was not yet.
     pub growth: Option<Growth>,
 }
 
-/// Namespace and name of Secrets.
+/// References to Secrets, as (namespace, name).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Secrets {
     /// `nodeStageSecretRef`.
@@ -49,32 +50,33 @@ pub struct Secrets {
     pub expand: Option<(String, String)>,
 }
 
-/// A file system is to fill its volume.
+/// A pending node-side volume expansion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Growth {
     /// Namespace and name of the claim.
     pub claim: (String, String),
-    /// Bytes of the volume.
+    /// The volume's new size in bytes.
     pub bytes: i64,
-    /// The claim says how far it has come. Only older controllers leave that to its conditions.
+    /// Whether the claim tracks progress in `allocatedResourceStatuses`. Older controllers use only conditions.
     pub is_followed: bool,
-    /// It failed here before, and the claim wants another size by now: where it fails again, that one is tried.
+    /// Whether expansion failed before and the claim now requests another size. If it fails again, that size is tried.
     pub is_outdated: bool,
-    /// The claim is done, since a node that shares the volume was faster: this one only has to see the new size.
+    /// Whether another node that shares the volume already completed the claim's resize. This node only needs to pick
+    /// up the new size.
     pub is_told: bool,
 }
 
-/// Begins the message of a growth that failed under a pod that runs.
+/// The prefix of the error when expansion fails for a running pod.
 pub const GROWTH_FAILED: &str = "NodeExpandVolume.NodeExpandVolume failed";
 
 impl Driven {
-    /// Whether it is a pod's own, and goes with it.
+    /// Returns whether this is an inline volume, which is deleted with its pod.
     #[must_use]
     pub fn is_ephemeral(&self) -> bool {
         self.handle.is_empty()
     }
 
-    /// One that a pod has for itself.
+    /// Describes an inline volume.
     pub(super) fn own(name: &str, source: &CsiSource, namespace: &str) -> Self {
         let secret = source.node_publish_secret_ref.as_ref().filter(|secret| !secret.name.is_empty());
         Self {
@@ -91,7 +93,7 @@ impl Driven {
         }
     }
 
-    /// That of a PersistentVolume, for its claim.
+    /// Describes the PersistentVolume of a claim.
     pub(super) fn of(volume: &Value, claim: &Value, read_only: bool) -> Self {
         let strings = |pointer: &str| items(volume, pointer).iter().filter_map(|one| one.as_str().map(str::to_owned));
         let attributes = entries(volume, "/spec/csi/volumeAttributes");
@@ -120,7 +122,8 @@ impl Driven {
     }
 }
 
-/// What is left to the node: the claim tells of less than its volume has, and the controller is done with its part.
+/// Returns the expansion that is left to the node: the claim reports less than the volume's capacity, and the
+/// controller has finished its part.
 fn growth(volume: &Value, claim: &Value) -> Option<Growth> {
     let size = |object: &Value, pointer: &str| Some(Quantity::from_json(object.pointer(pointer)?).ok()?.value());
     let (has, told) = (size(volume, "/spec/capacity/storage")?, size(claim, "/status/capacity/storage")?);

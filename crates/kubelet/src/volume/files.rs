@@ -1,5 +1,6 @@
-//! Small files that every container sees: `/etc/hosts`, `/etc/resolv.conf`, `/etc/hostname`. Main functions: [`hosts`], [`resolv_conf`].
-//! Spec: <https://kubernetes.io/docs/concepts/services-networking/dns-pod-service/>.
+//! Generates a pod's `/etc/hosts`, `/etc/resolv.conf` and `/etc/hostname`.
+//!
+//! See <https://kubernetes.io/docs/concepts/services-networking/dns-pod-service/>.
 
 use std::net::IpAddr;
 
@@ -8,17 +9,17 @@ use crate::{
     observed::NodeFacts,
 };
 
-/// Most name servers; the C library reads no more.
+/// Maximum number of name servers that the C library reads.
 const NAMESERVERS_MAX: usize = 3;
 
-/// Most search domains, and their characters with spaces; upstream's.
+/// Upstream's limits on the number of search domains and on their total length including spaces.
 const SEARCHES_MAX: usize = 32;
 const SEARCH_CHARACTERS_MAX: usize = 2_048;
 
-/// Most characters of a host name.
+/// Maximum length of a hostname.
 const HOSTNAME_MAX: usize = 63;
 
-/// The host name of a pod, and the domain it is in, or nothing.
+/// Returns a pod's hostname and its domain, which may be empty.
 #[must_use]
 pub fn hostname(pod: &Pod, node: &NodeFacts) -> (String, String) {
     let (meta, spec) = (&pod.metadata, &pod.spec);
@@ -38,7 +39,7 @@ pub fn hostname(pod: &Pod, node: &NodeFacts) -> (String, String) {
     (if spec.set_hostname_as_fqdn && !domain.is_empty() { format!("{name}.{domain}") } else { name }, domain)
 }
 
-/// Text of `/etc/hosts`.
+/// Returns the contents of `/etc/hosts`.
 #[must_use]
 pub fn hosts(pod: &Pod, pod_ips: &[IpAddr], node: &NodeFacts) -> String {
     let mut text = if pod.spec.host_network {
@@ -72,7 +73,7 @@ struct Resolv {
     options: Vec<DnsOption>,
 }
 
-/// Text of `/etc/resolv.conf`: by `dnsPolicy`, then `dnsConfig`, within the C library's limits.
+/// Returns the contents of `/etc/resolv.conf`: `dnsPolicy` merged with `dnsConfig`, within the C library's limits.
 #[must_use]
 pub fn resolv_conf(pod: &Pod, node: &NodeFacts) -> String {
     let spec = &pod.spec;
@@ -116,7 +117,7 @@ fn parse(text: &str) -> Resolv {
         let words: (Option<&str>, Vec<&str>) = (words.next(), words.collect());
         match words {
             (Some("nameserver"), rest) => resolv.nameservers.extend(rest.first().map(ToString::to_string)),
-            // The last line of these counts.
+            // The last `search` or `domain` line wins.
             (Some("search" | "domain"), rest) => {
                 let names = rest.iter().map(|name| name.trim_end_matches('.')).filter(|name| !name.is_empty());
                 resolv.searches = names.map(str::to_owned).collect();

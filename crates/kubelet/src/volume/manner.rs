@@ -1,5 +1,6 @@
-//! How a driver of CSI wants to be treated, as its CSIDriver object says. Main type: [`Manner`].
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/csi-driver-v1/>. Leaves out SELinux.
+//! The settings of a CSIDriver object. SELinux is not supported.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/csi-driver-v1/>.
 
 use std::collections::BTreeMap;
 
@@ -9,20 +10,20 @@ use serde_json::Value;
 use super::Driven;
 use crate::model::Pod;
 
-/// See the file's head. The default is that of a driver without such an object.
+/// The spec of a CSIDriver. The default applies to drivers without such an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Manner {
-    /// A controller attaches its volumes before they are mounted.
+    /// `attachRequired`: a controller attaches volumes before they are mounted.
     pub attaches: bool,
-    /// It wants to know which pod a volume is for.
+    /// `podInfoOnMount`.
     tells_pod: bool,
     /// `fsGroupPolicy`.
     group_policy: String,
-    /// Tokens of the pod that it wants: for whom, and seconds they are to last.
+    /// `tokenRequests`, as (audience, lifetime in seconds).
     pub tokens: Vec<(String, Option<i64>)>,
-    /// Tokens come with its secrets, not among the attributes.
+    /// Whether tokens are passed as secrets rather than as volume attributes.
     pub has_secret_tokens: bool,
-    /// It is asked again and again, with fresh tokens.
+    /// `requiresRepublish`: the volume is published periodically with fresh tokens.
     pub is_asked_again: bool,
     /// `volumeLifecycleModes`.
     modes: Vec<String>,
@@ -45,7 +46,7 @@ impl Default for Manner {
 }
 
 impl Manner {
-    /// What a CSIDriver says.
+    /// Reads the spec of a CSIDriver object.
     #[must_use]
     pub fn read(driver: &Value) -> Self {
         let token =
@@ -63,10 +64,10 @@ impl Manner {
         }
     }
 
-    /// Why it does not make such a volume; the words are upstream's.
+    /// Checks that the driver supports the volume's lifecycle mode.
     ///
     /// # Errors
-    /// Where it makes only the other sort.
+    /// Returns upstream's error message if it does not.
     pub fn permit(&self, volume: &Driven) -> Result<(), String> {
         let (mode, driver) = (if volume.is_ephemeral() { "Ephemeral" } else { "Persistent" }, &volume.driver);
         if self.modes.iter().any(|one| one == mode) {
@@ -79,7 +80,7 @@ impl Manner {
         Err(format!("volume mode {mode:?} not supported by driver {driver} ({why})"))
     }
 
-    /// What it is told of the pod that a volume is for.
+    /// Returns the pod information to add to the volume attributes.
     #[must_use]
     pub fn about(&self, pod: &Pod, volume: &Driven) -> BTreeMap<String, String> {
         if !self.tells_pod {
@@ -95,7 +96,7 @@ impl Manner {
         rows.into_iter().map(|(key, value)| (format!("csi.storage.k8s.io/{key}"), value)).collect()
     }
 
-    /// Whether a volume's files are given to the pod's group.
+    /// Returns whether the kubelet applies `fsGroup` to the volume.
     #[must_use]
     pub fn gives_to_group(&self, volume: &Driven) -> bool {
         let is_one_nodes = || volume.access_modes.iter().any(|mode| mode.starts_with("ReadWriteOnce"));
@@ -119,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_driver_makes_volumes_of_the_modes_that_it_names() {
+    fn checks_volume_lifecycle_modes() {
         let own = Driven { driver: "d".into(), ..Driven::default() };
         let claimed = Driven { handle: "h".into(), ..own.clone() };
         assert_eq!(Manner::default().permit(&claimed), Ok(()));
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_given_to_the_group_by_policy() {
+    fn applies_fs_group_according_to_policy() {
         let check = |policy: &str, fs_type: &str, mode: &str, read_only: bool, expect: bool| {
             let volume =
                 Driven { fs_type: fs_type.into(), access_modes: vec![mode.into()], read_only, ..Driven::default() };
@@ -151,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_driver_that_wants_to_know_is_told_of_the_pod() {
+    fn passes_pod_info_on_mount() {
         let metadata = json!({ "name": "p", "namespace": "n", "uid": "u" });
         let pod = Pod::read(&json!({ "metadata": metadata, "spec": { "serviceAccountName": "sa" } })).unwrap();
         let told = manner(json!({ "podInfoOnMount": true })).about(&pod, &Driven::default());

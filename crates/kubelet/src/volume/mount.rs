@@ -1,4 +1,4 @@
-//! What a container mounts: the pod's volumes and the small files. Main function: [`mounts`].
+//! Computes a container's mounts: its volumes, the `/etc` files and the termination log.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -18,36 +18,36 @@ use crate::{
     text::expand,
 };
 
-/// Mode of the small files.
+/// Mode of the `/etc` files.
 const FILE_MODE: u32 = 0o644;
 
-/// Mode of the file for last words: any user of the container may write them.
+/// Mode of the termination log, which any user in the container can write.
 const TERMINATION_LOG_MODE: u32 = 0o666;
 
-/// Folder within a pod's that holds its containers' parts of volumes; upstream's name.
+/// The directory for `subPath` mounts inside a pod's directory, as upstream.
 const PINS: &str = "volume-subpaths";
 
-/// What a container mounts, and what has to be there before.
+/// A container's mounts and their prerequisites.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mounts {
-    /// In the order of the spec; the small files last.
+    /// The mounts in spec order, followed by the `/etc` files and the termination log.
     pub mounts: Vec<Mount>,
-    /// Volumes that are devices.
+    /// Raw block volumes.
     pub devices: Vec<HostDevice>,
-    /// In order.
+    /// The prerequisites, in order.
     pub prepare: Vec<Prepare>,
 }
 
-/// The file for a container's last words, on the host.
+/// Returns the host path of a container's termination log.
 #[must_use]
 pub(crate) fn termination_log(node: &NodeFacts, uid: &str, container: &str, attempt: u32) -> PathBuf {
     node.pods_dir.join(uid).join("containers").join(container).join(format!("{attempt}.termination"))
 }
 
-/// What a container mounts.
+/// Computes a container's mounts.
 ///
 /// # Errors
-/// A message for `CreateContainerConfigError`.
+/// Returns a message for `CreateContainerConfigError`.
 pub fn mounts(
     sources: &Sources<'_>,
     (container, attempt): (&Container, u32),
@@ -60,7 +60,7 @@ pub fn mounts(
     for wanted in &container.volume_devices {
         let (volume, place) = place_of(sources, container, &wanted.name)?;
         if volume.claim(&pod.metadata.name).is_none() {
-            return Err(format!("volume {} is no device", quote(&wanted.name)));
+            return Err(format!("volume {} is not a block device", quote(&wanted.name)));
         }
         let target = wanted.device_path.clone().into();
         let access = if place.read_only { "r" } else { "rwm" }.to_owned();
@@ -87,7 +87,7 @@ pub fn mounts(
     Ok(all)
 }
 
-/// A volume that a container uses, and where it is.
+/// Looks up a volume by name and returns it with its location.
 fn place_of<'a>(sources: &Sources<'a>, container: &Container, name: &str) -> Result<(&'a Volume, Place), String> {
     let volume = sources.pod.spec.volumes.iter().find(|volume| volume.name == name);
     let volume = volume.ok_or_else(|| {
@@ -142,7 +142,7 @@ impl Mounts {
     }
 }
 
-/// `subPath`, or `subPathExpr` with the container's variables put in.
+/// Returns `subPath`, or `subPathExpr` with the container's variables expanded.
 fn sub_path(wanted: &VolumeMount, env: &Environment) -> Result<String, String> {
     if wanted.sub_path_expr.is_empty() {
         return Ok(wanted.sub_path.clone());

@@ -1,21 +1,21 @@
-//! Which objects a pod refers to. Main function: [`references`].
+//! Lists the API objects that a pod references.
 
 use std::collections::BTreeSet;
 
 use crate::model::{Pod, Volume};
 
-/// Names of the objects that a pod's containers and volumes refer to, in its namespace.
+/// The names of the objects in its namespace that a pod's containers and volumes reference.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Needs {
     /// ConfigMaps.
     pub config_maps: BTreeSet<String>,
-    /// Secrets, `imagePullSecrets` included.
+    /// Secrets, including `imagePullSecrets`.
     pub secrets: BTreeSet<String>,
     /// PersistentVolumeClaims.
     pub claims: BTreeSet<String>,
 }
 
-/// Which objects a pod refers to.
+/// Returns the names of the objects that a pod references.
 #[must_use]
 pub fn references(pod: &Pod) -> Needs {
     let mut needs = Needs::default();

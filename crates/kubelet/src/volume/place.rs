@@ -1,8 +1,9 @@
-//! Where a volume is on the host: the pod's own folder, a path of the node, or what a claim is bound to. Main function:
-//! [`place`]. Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/>.
+//! Locates a volume on the host: in the pod's directory, at a host path, or wherever its claim is bound.
 //!
-//! Leaves out: volumes that are mounted from elsewhere without a driver (iSCSI and others), and those of the mode `Block`, but for
-//! drivers' own.
+//! In-tree network volumes other than NFS, such as iSCSI, are not supported. Block volumes must be CSI or `local`
+//! volumes.
+//!
+//! See <https://kubernetes.io/docs/concepts/storage/persistent-volumes/>.
 
 use std::path::{Path, PathBuf};
 
@@ -24,24 +25,24 @@ use crate::{
     model::{HostPath, NfsSource, Volume},
 };
 
-/// No driver for it here.
+/// The error for an unsupported volume type.
 pub(super) const NO_DRIVER: &str = "no volume plugin matched: this node has no driver for this kind of volume";
 
-/// Folder within a pod's that holds its volumes that are images.
+/// The directory for image volumes inside a pod's directory.
 pub const IMAGES: &str = "images";
 
-/// See the file's head.
+/// The location of a volume on the host.
 #[derive(Debug, PartialEq)]
 pub(super) struct Place {
-    /// Where.
+    /// The path on the host.
     pub(super) path: PathBuf,
-    /// What is there, where the pod's own spec does not say.
+    /// The source, unless it follows directly from the pod spec.
     pub(super) source: Option<Source>,
-    /// No container may write to it.
+    /// Whether all containers must mount it read-only.
     pub(super) read_only: bool,
 }
 
-/// Where a volume of a pod is.
+/// Locates one of a pod's volumes.
 pub(super) fn place(sources: &Sources<'_>, wanted: &Volume) -> Result<Place, VolumeError> {
     let pod = sources.pod;
     let Some((claim, ephemeral)) = wanted.claim(&pod.metadata.name) else { return Ok(own(sources, wanted)) };
@@ -60,7 +61,7 @@ pub(super) fn place(sources: &Sources<'_>, wanted: &Volume) -> Result<Place, Vol
         return Err(failed("PVC is not bound"));
     }
     let volume = found(sources.references.volume(name), "persistentvolume", name, false)?;
-    let volume = volume.ok_or_else(|| failed("its volume is not there"))?;
+    let volume = volume.ok_or_else(|| failed("the bound PV does not exist"))?;
     if text(volume, "/spec/claimRef/uid") != meta::uid(object) {
         return Err(failed(&format!("PV {name} is bound to another claim")));
     }
@@ -68,7 +69,7 @@ pub(super) fn place(sources: &Sources<'_>, wanted: &Volume) -> Result<Place, Vol
     Ok(Place { read_only: read_only || place.read_only, ..place })
 }
 
-/// The folder of a volume of a pod; `None` while that is not known.
+/// Returns a volume's path on the host, or `None` if it is not known yet.
 #[must_use]
 pub fn path(sources: &Sources<'_>, wanted: &Volume) -> Option<PathBuf> {
     place(sources, wanted).ok().map(|place| place.path)
@@ -81,21 +82,21 @@ fn own(sources: &Sources<'_>, wanted: &Volume) -> Place {
     if let Some(source) = &wanted.nfs {
         return nfs(sources, wanted, source, Vec::new());
     }
-    // Images are told apart by their place, so that they are found when the pod's spec is gone.
+    // Image volumes have their own directory, so that they can be found without the pod spec.
     let folder = if wanted.image.is_some() { IMAGES } else { "volumes" };
     let own = || sources.node.pods_dir.join(&sources.pod.metadata.uid).join(folder).join(&wanted.name);
     let writable = wanted.empty_dir.is_some() || wanted.host_path.is_some();
     let path = wanted.host_path.as_ref().map_or_else(own, |host| sources.node.root.here(Path::new(&host.path)));
-    // Content volumes are read-only to containers: the next refresh would undo their writes.
+    // Volumes with generated files are read-only, because the next refresh would undo any write.
     Place { path, source: None, read_only: !writable }
 }
 
-/// Where a server's folder is mounted.
+/// Locates an NFS volume.
 fn nfs(sources: &Sources<'_>, wanted: &Volume, source: &NfsSource, mut options: Vec<String>) -> Place {
     if source.read_only {
         options.push("ro".to_owned());
     }
-    // An address of version 6 has colons of its own.
+    // An IPv6 address needs brackets because it contains colons.
     let server = if source.server.contains(':') { format!("[{}]", source.server) } else { source.server.clone() };
     Place {
         path: sources.node.pods_dir.join(&sources.pod.metadata.uid).join("volumes").join(&wanted.name),
@@ -104,7 +105,7 @@ fn nfs(sources: &Sources<'_>, wanted: &Volume, source: &NfsSource, mut options: 
     }
 }
 
-/// Where a driver mounts a volume.
+/// Locates a CSI volume.
 fn driven(sources: &Sources<'_>, mut volume: Driven) -> Place {
     volume.root_only = gives_root_only(sources);
     let path = sources.node.root.target(&sources.pod.metadata.uid, &volume.name, volume.is_device);
@@ -115,7 +116,7 @@ fn gives_root_only(sources: &Sources<'_>) -> bool {
     sources.pod.spec.security_context.fs_group_change_policy.as_deref() == Some("OnRootMismatch")
 }
 
-/// Where the PersistentVolume of a claim is.
+/// Locates the PersistentVolume of a claim.
 fn bound(
     sources: &Sources<'_>,
     wanted: &Volume,
@@ -132,7 +133,8 @@ fn bound(
             return Ok(Place { path: path.into(), source, read_only: false });
         }
         return Err(VolumeError::Failed(format!(
-            "volume {} has volumeMode Block: this node mounts file systems only",
+            "volume {} has volumeMode Block, which is supported only for local volumes and external CSI \
+             drivers",
             quote(meta::name(volume))
         )));
     }
@@ -161,7 +163,7 @@ fn bound(
     Ok(Place { path: sources.node.volumes_dir.join(handle), source: kept(is_new), read_only })
 }
 
-/// Whether a handle is the name of one folder, none that could be hidden or lead elsewhere.
+/// Returns whether a handle is a single directory name that is neither hidden nor a path traversal.
 #[must_use]
 pub fn is_plain(handle: &str) -> bool {
     !handle.is_empty()

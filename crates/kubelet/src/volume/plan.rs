@@ -1,4 +1,4 @@
-//! A pod's volumes. Main function: [`plan`].
+//! Computes the desired state of a pod's volumes.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -18,36 +18,36 @@ use crate::{
     text::{between, fingerprint, later},
 };
 
-/// A token is renewed when it is this old, if its life is not over before.
+/// A token is renewed at this age at the latest.
 const TOKEN_AGE_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// A token is renewed when so much of its life is over.
+/// A token is renewed after this percentage of its lifetime.
 const TOKEN_LIFE_PERCENT: u32 = 80;
 
-/// Seconds a token is valid if the pod does not say.
+/// The default token lifetime, in seconds.
 const TOKEN_SECONDS: i64 = 3_600;
 
-/// Mode of a token that the pod's users can read: upstream's for pods with a file group, or with one user.
+/// Upstream's mode for token files in pods with an `fsGroup` or a single user.
 const TOKEN_MODE: u32 = 0o600;
 
-/// Why volumes cannot be made now.
+/// The reason why a volume cannot be set up yet.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VolumeError {
-    /// Something has not been looked up yet; plan again when it was.
+    /// A referenced object has not been fetched yet. Plan again once it has.
     #[error("waiting for {0}")]
     Waiting(String),
-    /// Something it refers to is not there.
+    /// A referenced object is missing, or the volume is invalid.
     #[error("{0}")]
     Failed(String),
 }
 
-/// When tokens are next to be renewed.
+/// When the next token renewal is due.
 pub type RefreshAt = Option<Timestamp>;
 
-/// All volumes of a pod, and when its tokens are next to be renewed.
+/// Returns all of a pod's volumes and the time of the next token renewal.
 ///
 /// # Errors
-/// The first volume that cannot be made, by name, and why.
+/// Returns the name and error of the first volume that cannot be set up.
 pub fn plan(
     sources: &Sources<'_>,
     observed: &Observed,
@@ -77,7 +77,7 @@ fn volume(pod: &Pod, wanted: &crate::model::Volume, path: PathBuf, source: Sourc
     Volume { name: wanted.name.clone(), path, source, group }
 }
 
-/// Those volumes of a pod that drivers mount, as far as it is known what they are.
+/// Returns the pod's CSI volumes that can currently be resolved.
 #[must_use]
 pub fn driven(sources: &Sources<'_>) -> Vec<Volume> {
     let of_driver = |wanted: &crate::model::Volume| {
@@ -120,13 +120,13 @@ fn empty(sources: &Sources<'_>, wanted: &EmptyDir) -> Result<Source, VolumeError
     let medium = medium(sources.pod, &wanted.medium)?;
     let memory = medium == Medium::Memory;
     let limit = wanted.limit().map(|limit| limit.value());
-    // What a tmpfs holds counts as its writers' memory: their limits bound it, too, and what all pods may have.
+    // A tmpfs counts toward its writers' memory, so the pod's limit and the node's allocatable memory also bound it.
     let pods = quantity(&sources.node.allocatable, "memory").map(|all| all.value()).filter(|all| *all > 0);
     let bounds = [memory_limit(sources.pod), pods].into_iter().flatten().filter(|_| memory);
     Ok(Source::Empty { medium, size_bytes_max: bounds.chain(limit).min() })
 }
 
-/// Of huge pages without a size, those are meant that the pod asks for.
+/// Parses `emptyDir.medium`. `HugePages` without a size uses the page size that the pod requests.
 fn medium(pod: &Pod, name: &str) -> Result<Medium, VolumeError> {
     const PAGES: &str = "HugePages";
     let asked = || {
@@ -144,7 +144,7 @@ fn medium(pod: &Pod, name: &str) -> Result<Medium, VolumeError> {
     let bytes =
         size.and_then(|size| u64::try_from(size.parse::<Quantity>().ok()?.value()).ok()).filter(|size| *size > 0);
     bytes.map(Medium::HugePages).ok_or_else(|| {
-        VolumeError::Failed(format!("medium {}: no container of the pod asks for huge pages of any size", quote(name)))
+        VolumeError::Failed(format!("medium {}: no container in the pod requests huge pages", quote(name)))
     })
 }
 
@@ -184,7 +184,7 @@ fn projected(
     Ok((Source::Files { files, memory: true }, refresh))
 }
 
-/// When a token is to be renewed: at 80 % of its life, or after a day.
+/// Returns when a token must be renewed: at 80% of its lifetime, or after a day.
 #[must_use]
 pub fn refresh_at(token: &Token) -> Timestamp {
     let life = between(token.issued_at, token.expires_at);
@@ -212,7 +212,7 @@ fn token_file(pod: &Pod, wanted: &TokenSource, key: String, mode: u32, renew: bo
     }
 }
 
-/// The user that all containers run as, if it is one.
+/// Returns the UID if all containers run as the same user.
 fn sole_user(pod: &Pod) -> Option<u32> {
     let all = &pod.spec.security_context;
     let mut users = pod.all_containers().map(|(_, one)| one.security_context.run_as_user.or(all.run_as_user));
@@ -232,7 +232,7 @@ fn fingerprint_of(volumes: &[Volume]) -> u64 {
             parts.push(format!("{} {} {:?}", file.path, file.mode, file.owner).into_bytes());
             parts.push(match &file.content {
                 Content::Bytes(bytes) => bytes.clone(),
-                // One that is due to be renewed makes another set.
+                // A token that is due for renewal changes the fingerprint.
                 Content::Token(request) => format!("{request:?}").into_bytes(),
             });
         }

@@ -1,4 +1,4 @@
-//! Volumes, mounts and small files, by tables.
+//! Table-driven tests of volumes, mounts and `/etc` files.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -90,7 +90,7 @@ fn objects_become_files() {
 }
 
 #[test]
-fn what_is_missing_is_said() {
+fn reports_missing_objects_and_keys() {
     check(json!({"name": "v", "configMap": {"name": "gone"}}), Err("configmap \"gone\" not found"));
     check(json!({"name": "v", "configMap": {"name": "gone", "optional": true}}), Ok(&[]));
     check(json!({"name": "v", "configMap": {"name": "new"}}), Err("waiting for configmap \"new\""));
@@ -107,7 +107,7 @@ fn what_is_missing_is_said() {
 }
 
 #[test]
-fn projections_join_and_the_later_wins() {
+fn later_projection_wins() {
     let sources = json!([
         {"serviceAccountToken": {"path": "token", "expirationSeconds": 3607}},
         {"configMap": {"name": "cm", "items": [{"key": "x", "path": "f"}]}},
@@ -120,7 +120,7 @@ fn projections_join_and_the_later_wins() {
 }
 
 #[test]
-fn tokens_are_renewed_at_four_fifths_of_their_life() {
+fn tokens_renew_at_80_percent_of_lifetime() {
     let spec = json!({"volumes": [{"name": "v", "projected": {"sources": [{"serviceAccountToken": {"path": "t"}}]}}]});
     let check = |issued: &str, expires: &str, at: &str, renew: bool| {
         let token = Token { issued_at: issued.parse().unwrap(), expires_at: expires.parse().unwrap() };
@@ -137,7 +137,7 @@ fn tokens_are_renewed_at_four_fifths_of_their_life() {
 }
 
 #[test]
-fn folders_and_paths_of_the_host() {
+fn plans_empty_dir_and_host_path() {
     let check = |spec: Value, path: &str, expect: Source, group: Option<u32>| {
         let (set, _) = plan_of(spec, &Observed::default()).unwrap();
         assert_eq!(set.volumes[0], Volume { name: "v".into(), path: path.into(), source: expect, group });
@@ -160,12 +160,12 @@ fn folders_and_paths_of_the_host() {
     check(host, "/x", Source::Host { check: HostCheck::FileOrCreate }, None);
 }
 
-/// The status of a claim that a newer controller grows.
+/// Returns the status of a claim that a newer controller is expanding.
 fn resizing(turn: &str, allocated: &str) -> Value {
     json!({"allocatedResources": {"storage": allocated}, "allocatedResourceStatuses": {"storage": turn}})
 }
 
-/// Checks where a volume of the claim `c` is and what is there, or why it is nowhere.
+/// Checks the path and source of the volume for claim `c`, or the error.
 fn check_claim(claim: Value, volume: Value, spec: &Value, expect: Result<(&str, Source, Option<u32>), &str>) {
     let whole = |change: &Value, base: Value| {
         let mut object = base;
@@ -190,7 +190,7 @@ fn check_claim(claim: Value, volume: Value, spec: &Value, expect: Result<(&str, 
 }
 
 #[test]
-fn a_claim_leads_to_what_it_is_bound_to() {
+fn claim_resolves_to_bound_volume() {
     let spec = json!({"securityContext": {"fsGroup": 7}, "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]});
     let check = |volume: Value, expect| check_claim(json!({}), volume, &spec, expect);
     let kept = |make| Source::Kept { make, root_only: false };
@@ -211,7 +211,8 @@ fn a_claim_leads_to_what_it_is_bound_to() {
     check(json!({"spec": {"volumeMode": "Block", "local": {"path": "/dev/sdb"}}}), Ok(("/dev/sdb", device, None)));
     check(
         json!({"spec": {"volumeMode": "Block", "hostPath": {"path": "/x"}}}),
-        Err("volume \"v\" has volumeMode Block: this node mounts file systems only"),
+        Err("volume \"v\" has volumeMode Block, which is supported only for local volumes and external CSI \
+         drivers"),
     );
     let options = vec!["vers=4".to_owned(), "ro".to_owned()];
     check(
@@ -225,7 +226,7 @@ fn a_claim_leads_to_what_it_is_bound_to() {
 }
 
 #[test]
-fn a_claim_is_bound_and_the_pods_own_where_it_is_made_for_it() {
+fn claim_must_be_bound_and_owned_if_ephemeral() {
     let local = json!({"spec": {"local": {"path": "/x"}}});
     let spec = json!({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]});
     let unbound = json!({"metadata": {"annotations": null}});
@@ -249,7 +250,7 @@ fn a_claim_is_bound_and_the_pods_own_where_it_is_made_for_it() {
 }
 
 #[test]
-fn a_container_sees_volumes_and_small_files() {
+fn mounts_volumes_and_etc_files() {
     let pod = pod(json!({
         "volumes": [{"name": "e", "emptyDir": {}}, {"name": "c", "configMap": {"name": "cm"}}, {"name": "h", "hostPath": {"path": "/x"}}],
         "containers": [{"name": "c", "volumeMounts": [
@@ -289,7 +290,7 @@ fn a_container_sees_volumes_and_small_files() {
 }
 
 #[test]
-fn names_are_resolved_by_policy() {
+fn resolv_conf_follows_dns_policy() {
     let check = |spec: Value, expect: &str| assert_eq!(resolv_conf(&pod(spec), &node()), expect);
     let cluster = "search n.svc.cluster.local svc.cluster.local cluster.local corp.example lan\nnameserver 10.96.0.10\noptions ndots:5\n";
     let of_node = "search corp.example lan\nnameserver 192.0.2.53\noptions edns0 ndots:1\n";
@@ -302,7 +303,7 @@ fn names_are_resolved_by_policy() {
 }
 
 #[test]
-fn hosts_tell_of_the_pod_and_its_aliases() {
+fn hosts_file_lists_pod_and_aliases() {
     let text = |spec: Value| hosts(&pod(spec), &[[10, 0, 0, 5].into()], &node());
     assert!(text(json!({})).ends_with("fe00::2\tip6-allrouters\n10.0.0.5\tp\n"));
     let named =
@@ -321,7 +322,7 @@ fn hosts_tell_of_the_pod_and_its_aliases() {
 }
 
 #[test]
-fn drivers_mount_where_they_see_it() {
+fn csi_volumes_use_driver_visible_paths() {
     let spec = json!({"securityContext": {"fsGroup": 7}, "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "c", "readOnly": true}}]});
     let volume = |mode: &str| {
         let secret = json!({"namespace": "s", "name": "t"});
@@ -352,7 +353,7 @@ fn drivers_mount_where_they_see_it() {
     let told = Growth { is_told: true, ..growth.clone() };
     check_claim(shared, volume("Filesystem"), &spec, Ok((path, driven(false, Some(told)), Some(7))));
     let followed = Growth { is_followed: true, ..growth.clone() };
-    // Older controllers tell nothing; newer ones when it is the node's turn, and when it is to stop.
+    // Older controllers set no resize status. Newer ones signal when the node should start and stop.
     for (told, growth) in [
         (json!({}), Some(growth)),
         (json!({"allocatedResources": {"storage": "2Gi"}}), None),

@@ -1,4 +1,4 @@
-//! Writes down events that are gone from the state. Main type: [`Journal`].
+//! Appends deleted Events to a file.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -16,22 +16,23 @@ use crate::{
     keep::{LEVEL, Limits, drop_surplus},
 };
 
-/// Bytes after which the open file is put aside: some thousand events, which are searched in a moment.
+/// Size at which the open file is rotated: a few thousand Events, which are quick to search.
 const OPEN_BYTES_MAX: u64 = 4 << 20;
 
-/// Where a node writes events that are gone from the state.
+/// A node's journal of Events that were deleted from the store.
 #[derive(Debug)]
 pub struct Journal {
     root: PathBuf,
-    /// What was written last, with the revision at which it went; 0 where nobody knows.
+    /// The deletion revision of the last Event written, or 0 if unknown.
     last: u64,
 }
 
 impl Journal {
-    /// Goes on where the last one ended. `root` is the folder of all logs; nothing is made in it before there is an event.
+    /// Opens the journal and resumes after its last Event. `root` is the log directory. Nothing is created until there
+    /// is an Event.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub fn open(root: PathBuf) -> io::Result<Self> {
         let path = root.join(FOLDER).join(OPEN);
         let bytes = match fs::read(&path) {
@@ -39,7 +40,7 @@ impl Journal {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self { root, last: 0 }),
             Err(error) => return Err(error),
         };
-        // A crash may have cut the last line.
+        // A crash may have truncated the last line.
         let whole = memchr::memrchr(b'\n', &bytes).map_or(0, |end| end + 1);
         OpenOptions::new().write(true).open(&path)?.set_len(whole as u64)?;
         let last = bytes[..whole].split(|byte| *byte == b'\n').rev().find_map(Entry::parse);
@@ -47,16 +48,16 @@ impl Journal {
         Ok(Self { root, last: last.and_then(|one| one.metadata.resource_version.parse().ok()).unwrap_or(0) })
     }
 
-    /// The revision at which the last event went that is known to be written down; 0 where there is none.
+    /// Returns the deletion revision of the last Event known to be written, or 0.
     #[must_use]
     pub fn last(&self) -> u64 {
         self.last
     }
 
-    /// Writes down events as they were when they went; their `resourceVersion` is that of their end.
+    /// Appends Events in their final state. Their `resourceVersion` is that of their deletion.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub fn append(&mut self, events: Vec<Value>) -> io::Result<()> {
         let mut bytes = Vec::new();
         for event in events {
@@ -69,7 +70,7 @@ impl Journal {
         let mut open = OpenOptions::new().create(true).append(true).open(folder.join(OPEN))?;
         let length = open.metadata()?.len();
         if let Err(error) = open.write_all(&bytes).and_then(|()| open.sync_data()) {
-            // Half a line would hide the next one.
+            // A partial line would corrupt the next one.
             open.set_len(length)?;
             return Err(error);
         }
@@ -90,10 +91,10 @@ impl Journal {
         fs::remove_file(folder.join(OPEN))
     }
 
-    /// Removes what is too old or too much.
+    /// Deletes the files that exceed the retention limits.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub fn trim(&self, limits: Limits) -> io::Result<()> {
         let open = fs::read(self.root.join(FOLDER).join(OPEN)).unwrap_or_default();
         if open.split(|byte| *byte == b'\n').find_map(nanos).is_some_and(|first| first < limits.since) {

@@ -1,11 +1,11 @@
-//! Queries that count lines: counts are taken out, and what is left is Prometheus' language. Main function: [`numbers`].
+//! LogQL metric queries. The range aggregations are extracted, and the rest of the query is PromQL.
 
 use jiff::SignedDuration;
 
 use super::{ParseError, Rest};
 use crate::{Filter, Matcher};
 
-/// Functions that count, whether bytes, and whether by the second.
+/// The range functions: the name, whether it counts bytes, and whether it is a per-second rate.
 const COUNTS: &[(&str, bool, bool)] = &[
     ("count_over_time", false, false),
     ("rate", false, true),
@@ -13,42 +13,43 @@ const COUNTS: &[(&str, bool, bool)] = &[
     ("bytes_rate", true, true),
 ];
 
-/// Counts of one query.
+/// Maximum number of range aggregations per query.
 const COUNTS_MAX: usize = 10;
 
-/// Lines that are counted.
+/// A range aggregation over log lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Counted {
-    /// Conditions on labels.
+    /// The label matchers.
     pub matchers: Vec<Matcher>,
-    /// Conditions on lines.
+    /// The line filters.
     pub filters: Vec<Filter>,
-    /// Of so long,
+    /// The range.
     pub range: SignedDuration,
-    /// so long before.
+    /// The offset.
     pub offset: SignedDuration,
-    /// Their bytes.
+    /// Count bytes instead of lines.
     pub bytes: bool,
-    /// By the second.
+    /// Divide by the range in seconds.
     pub per_second: bool,
 }
 
-/// Whether a query is about numbers, not lines.
+/// Returns whether a query is a metric query rather than a log query.
 #[must_use]
 pub fn is_of_numbers(query: &str) -> bool {
     !Rest { query, at: 0 }.take("{")
 }
 
-/// How a count is named in the query that is left.
+/// Returns the placeholder metric name for the aggregation at `index`.
 #[must_use]
 pub fn name(place: usize) -> String {
     format!("lines_{place}")
 }
 
-/// Takes the counts out of a query. What is left is one of Prometheus' language, with the [`name`] of each in its place.
+/// Extracts the range aggregations. Returns the remaining PromQL, with each replaced by its [`placeholder`], and the
+/// aggregations.
 ///
 /// # Errors
-/// Where a count is none.
+/// Fails if an aggregation is invalid.
 pub fn numbers(query: &str) -> Result<(String, Vec<Counted>), ParseError> {
     let (mut left, mut counts) = (String::new(), Vec::new());
     let mut rest = Rest::new(query)?;
@@ -107,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_are_taken_out_of_queries() {
+    fn extracts_range_aggregations() {
         let check = |query: &str, expect: &str| {
             let told = match numbers(query) {
                 Ok((left, counts)) => counts.iter().fold(left, |told, one| {

@@ -1,4 +1,4 @@
-//! Which addresses a member may record.
+//! Tests which addresses a member may record.
 
 use super::*;
 use crate::fixture;
@@ -25,7 +25,7 @@ fn outcome(member: &Member, wanted: &Addresses, others: &[&Member]) -> &'static 
 }
 
 #[test]
-fn a_worker_cannot_record_what_belongs_to_others() {
+fn worker_cannot_record_foreign_addresses() {
     let others = [&member(1, Role::Voter, "10.0.0.1"), &member(2, Role::Worker, "10.0.0.2")];
     let worker = member(3, Role::Worker, "10.0.0.3");
     let rows = [
@@ -71,7 +71,7 @@ fn voters_and_clusters_on_loopback_may_share_an_address() {
 }
 
 #[test]
-fn two_workers_swap_addresses_by_releasing_them() {
+fn workers_swap_addresses_by_releasing_them() {
     let (first, second) = (member(1, Role::Worker, "10.0.0.1"), member(2, Role::Worker, "10.0.0.2"));
     assert_eq!(outcome(&first, &at("10.0.0.2"), &[&second]), "taken");
     let first = Addresses::of(&first).retained_in(&at("10.0.0.2")).apply_to(&first);
@@ -81,7 +81,7 @@ fn two_workers_swap_addresses_by_releasing_them() {
 }
 
 #[test]
-fn only_a_new_control_address_of_a_non_voter_needs_proof() {
+fn only_new_control_address_of_non_voter_needs_proof() {
     let rows = [(Role::Worker, "10.0.0.9", 1), (Role::Standby, "10.0.0.9", 1), (Role::Worker, "10.0.0.1", 0)];
     for (role, ip, count) in rows.into_iter().chain([(Role::Voter, "10.0.0.9", 0)]) {
         assert_eq!(needing_proof(&member(1, role, "10.0.0.1"), &at(ip)).len(), count, "{role:?} {ip}");
@@ -89,7 +89,7 @@ fn only_a_new_control_address_of_a_non_voter_needs_proof() {
 }
 
 #[test]
-fn the_wire_sample_is_read() {
+fn parses_wire_sample() {
     let sample = r#"{"control":["10.0.0.1:7443"],"api":["10.0.0.1:6443"],"pods":["10.0.0.1:7444"],"later":1}"#;
     assert_eq!(serde_json::from_str::<Addresses>(sample).unwrap(), at("10.0.0.1"));
 }

@@ -1,4 +1,4 @@
-//! Admission, refusal and removal, applied to a real store.
+//! Tests admission, rejection and removal against a real store.
 
 use store::{Entry, Outcome, Refusal, State};
 
@@ -35,7 +35,7 @@ fn candidate(id: u64, name: &str) -> Candidate {
     }
 }
 
-/// A founded cluster with the tokens `many`, `once` and `old`.
+/// A bootstrapped cluster with the tokens `many`, `once` and `old`.
 struct World {
     state: State,
     index: u64,
@@ -82,7 +82,7 @@ fn plain(id: u64, name: &str) -> Member {
 }
 
 #[test]
-fn a_node_with_a_token_becomes_a_member_with_a_pod_range_of_its_own() {
+fn admits_node_with_token_and_assigns_pod_range() {
     let mut world = World::new();
     let member = world.admit(&candidate(2, "n2")).unwrap();
     assert_eq!(member.pod_ranges, ["10.42.1.0/24".parse().unwrap()]);
@@ -91,7 +91,7 @@ fn a_node_with_a_token_becomes_a_member_with_a_pod_range_of_its_own() {
 }
 
 #[test]
-fn bad_candidates_are_refused_with_the_reason() {
+fn rejects_invalid_candidates_with_reason() {
     let mut world = World::new();
     let token =
         |id: &str, secret: &str| Candidate { token_id: id.into(), token_hash: secret.into(), ..candidate(9, "n9") };
@@ -105,22 +105,22 @@ fn bad_candidates_are_refused_with_the_reason() {
 }
 
 #[test]
-fn members_are_unchanged_until_one_comes_or_goes() {
+fn are_unchanged_detects_joins_and_removals() {
     let mut world = World::new();
     let before = world.state.view();
     let count = count(&before);
     let unchanged = |world: &World| are_unchanged(&world.state.view(), before.revision(), count);
     assert!(unchanged(&world));
     let member = world.admit(&candidate(2, "n2")).unwrap();
-    assert!(!unchanged(&world), "one came");
+    assert!(!unchanged(&world), "a member joined");
     let joined = world.state.view();
     assert!(are_unchanged(&joined, joined.revision(), count + 1));
     world.apply(remove(&member, RequestId(77)));
-    assert!(!are_unchanged(&world.state.view(), joined.revision(), count + 1), "one went");
+    assert!(!are_unchanged(&world.state.view(), joined.revision(), count + 1), "a member was removed");
 }
 
 #[test]
-fn two_voters_cannot_spend_one_token_twice() {
+fn two_voters_cannot_use_one_token_twice() {
     let mut world = World::new();
     let once = |id, name| Candidate { token_id: "once".into(), ..candidate(id, name) };
     let view = world.state.view();
@@ -135,7 +135,7 @@ fn two_voters_cannot_spend_one_token_twice() {
 }
 
 #[test]
-fn a_removed_id_or_key_is_refused_for_ever_but_its_name_and_range_are_free() {
+fn removal_blocks_id_and_key_but_frees_name_and_range() {
     let mut world = World::new();
     let member = world.admit(&candidate(2, "n2")).unwrap();
     assert!(world.apply(remove(&member, RequestId(77))));
@@ -147,7 +147,7 @@ fn a_removed_id_or_key_is_refused_for_ever_but_its_name_and_range_are_free() {
 }
 
 #[test]
-fn replace_retires_the_holder_of_the_name_in_the_same_transaction() {
+fn replace_removes_name_holder_in_same_transaction() {
     let mut world = World::new();
     world.admit(&candidate(2, "n2")).unwrap();
     world.admit(&Candidate { replace: true, ..candidate(3, "n2") }).unwrap();
@@ -157,7 +157,7 @@ fn replace_retires_the_holder_of_the_name_in_the_same_transaction() {
 }
 
 #[test]
-fn founding_happens_once() {
+fn bootstrap_happens_once() {
     let mut world = World::new();
     let command = found(&test_cluster(), &plain(5, "n5"), &[], RequestId(78));
     world.index += 1;
@@ -166,7 +166,7 @@ fn founding_happens_once() {
 }
 
 #[test]
-fn the_right_to_vote_is_the_tokens_whatever_the_node_wishes() {
+fn token_determines_right_to_vote() {
     use VoterPreference::{Auto, Barred, Never, Prefer};
     let mut world = World::new();
     let rows = [("many", Auto, Auto), ("many", Never, Never), ("many", Barred, Never), ("worker", Prefer, Barred)];
@@ -174,14 +174,14 @@ fn the_right_to_vote_is_the_tokens_whatever_the_node_wishes() {
         let wishing = Candidate { token_id: token.into(), voter: wish, ..candidate(id, &format!("n{id}")) };
         assert_eq!(world.admit(&wishing).unwrap().voter, expected, "{token}, {wish:?}");
     }
-    // It would thin out the quorum.
+    // That would reduce the number of possible voters.
     let replacing = Candidate { token_id: "worker".into(), replace: true, ..candidate(20, "n10") };
     assert_eq!(world.admit(&replacing), Err(Refused::WorkerOnly("n10".into())));
-    assert!(world.admit(&Candidate { name: "n13".into(), ..replacing }).is_ok(), "a worker takes a worker's place");
+    assert!(world.admit(&Candidate { name: "n13".into(), ..replacing }).is_ok(), "a worker may replace a worker");
 }
 
 #[test]
-fn a_worker_cannot_join_with_the_address_of_another_member_or_a_service() {
+fn worker_cannot_join_with_address_of_member_or_service() {
     let mut world = World::new();
     let worker = |id, name: &str, address: &str| Candidate {
         token_id: "worker".into(),

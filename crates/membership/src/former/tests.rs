@@ -1,11 +1,11 @@
-//! Many members come and go, in a real store.
+//! Tests many joins and removals against a real store.
 
 use store::{Command, Entry, Outcome, RequestId, State};
 
 use super::*;
 use crate::{Role, fixture, remove};
 
-/// More than are remembered one by one.
+/// More removals than are stored individually.
 const GONE: u64 = MOST as u64 + 50;
 
 fn key(id: u64) -> KeyFingerprint {
@@ -21,7 +21,7 @@ fn apply(state: &mut State, guards: Vec<Guard>, ops: Vec<Op>) {
     assert!(matches!(applied.outcome, Outcome::Applied { .. }), "{:?}", applied.outcome);
 }
 
-/// As many members as [`GONE`] came one after another, and went.
+/// Builds a state in which [`REMOVED`] members joined and were removed one after another.
 fn world(level: u32) -> State {
     let mut state = State::default();
     apply(&mut state, Vec::new(), vec![features::found_with(level)]);
@@ -35,32 +35,32 @@ fn world(level: u32) -> State {
 }
 
 #[test]
-fn room_is_bounded_and_nobody_is_forgotten() {
+fn space_is_bounded_and_no_member_is_forgotten() {
     let mut state = world(LEVEL);
     let (guards, ops) = fold(&state.view()).unwrap();
     apply(&mut state, guards, ops);
     let view = state.view();
     let mut kept: Vec<u64> = removed(&view).iter().map(|(id, _)| id.0).collect();
     kept.sort_unstable();
-    assert_eq!(kept, (GONE - KEPT as u64 + 1..=GONE).collect::<Vec<_>>(), "the newest are told by name");
+    assert_eq!(kept, (GONE - KEPT as u64 + 1..=GONE).collect::<Vec<_>>(), "the most recent are stored individually");
     assert!(fold(&view).is_none());
     for id in 1..=GONE {
         assert!(is_former(&view, NodeId(id), key(0)) && is_former(&view, NodeId(0), key(id)), "{id} may come back");
     }
     let strangers = (GONE + 1..GONE + 10_000).filter(|id| is_former(&view, NodeId(*id), key(*id)));
     assert_eq!(strangers.count(), 0);
-    assert!(view.range("mesh/", None).count() <= KEPT + 1, "notes of those in the filter are gone");
+    assert!(view.range("mesh/", None).count() <= KEPT + 1, "the removal records of folded members are deleted");
 }
 
 #[test]
-fn while_a_voter_may_not_know_the_filter_all_are_remembered_one_by_one() {
+fn does_not_fold_below_feature_level() {
     let state = world(LEVEL - 1);
     assert!(fold(&state.view()).is_none());
     assert_eq!(removed(&state.view()).len() as u64, GONE);
 }
 
 #[test]
-fn bits_stay_where_they_are() {
+fn filter_bits_are_stable() {
     let filter = Filter::default();
     assert_eq!(filter.bits(7).collect::<Vec<_>>(), [134615, 560106, 985597, 362512, 788003, 164918, 590409]);
 }

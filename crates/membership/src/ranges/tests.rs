@@ -1,4 +1,4 @@
-//! Ranges that are added to a founded cluster.
+//! Tests adding pod ranges to an existing cluster.
 
 use store::{Command, Entry, Outcome, RequestId, State};
 
@@ -9,7 +9,7 @@ fn net(text: &str) -> IpNet {
     text.parse().unwrap()
 }
 
-/// Of one machine at 192.168.1.5, with pods in 10.42.0.0/23: room for two nodes.
+/// Builds a cluster with one machine at 192.168.1.5 and pods in 10.42.0.0/23, which fits two nodes.
 fn founded() -> State {
     let cluster = Cluster {
         id: "c1".into(),
@@ -32,17 +32,17 @@ fn put_in(state: &mut State, index: u64, (guards, ops): (Vec<Guard>, Vec<Op>)) -
 }
 
 #[test]
-fn what_cannot_be_added_is_refused_with_the_reason() {
+fn rejects_invalid_ranges_with_reason() {
     let view = founded().view();
     for (range, prefix, message) in [
         ("10.42.1.0/24", None, "10.42.1.0/24 overlaps with 10.42.0.0/23, which is in use: pods have it"),
         ("10.0.0.0/8", None, "10.0.0.0/8 overlaps with 10.42.0.0/23, which is in use: pods have it"),
         ("10.43.9.0/24", None, "10.43.9.0/24 overlaps with 10.43.0.0/16, which is in use: Services have it"),
         ("192.168.0.0/16", None, "192.168.0.0/16 overlaps with 192.168.1.5/32, which is in use: a node has it"),
-        ("10.44.0.0/25", None, "a node's part of 10.44.0.0/25 must be a /25 to /30"),
-        ("10.44.0.0/12", Some(16), "a node's part of 10.32.0.0/12 must be a /17 to /30"),
-        ("10.44.0.0/16", Some(31), "a node's part of 10.44.0.0/16 must be a /17 to /30"),
-        ("fd44::/48", Some(80), "a node's part of fd44::/48 must be a /64 to /64"),
+        ("10.44.0.0/25", None, "a node's range in 10.44.0.0/25 must be a /25 to /30"),
+        ("10.44.0.0/12", Some(16), "a node's range in 10.32.0.0/12 must be a /17 to /30"),
+        ("10.44.0.0/16", Some(31), "a node's range in 10.44.0.0/16 must be a /17 to /30"),
+        ("fd44::/48", Some(80), "a node's range in fd44::/48 must be a /64 to /64"),
         ("10.45.1.0/24", None, "10.45.1.0/24 overlaps with 10.45.0.0/16, which is in use: Services have it"),
     ] {
         let refused = add(&view, net(range), prefix, &[net("10.45.0.0/16")]).unwrap_err();
@@ -51,13 +51,13 @@ fn what_cannot_be_added_is_refused_with_the_reason() {
 }
 
 #[test]
-fn nodes_are_served_from_a_range_that_came_later() {
+fn allocates_from_added_range() {
     let mut state = founded();
     let mut taken = BTreeSet::from([net("10.42.0.0/24"), net("10.42.1.0/24")]);
     assert_eq!(free(&pools(&state.view()), &taken), None);
     let more = add(&state.view(), net("10.44.0.9/22"), Some(25), &[]).unwrap();
     assert!(put_in(&mut state, 2, more.clone()));
-    assert!(!put_in(&mut state, 3, more), "who decided on an older view does not undo it");
+    assert!(!put_in(&mut state, 3, more), "a command built from an older view does not undo it");
     for expected in ["10.44.0.0/25", "10.44.0.128/25"] {
         let free = free(&pools(&state.view()), &taken).unwrap();
         assert_eq!(free, [net(expected)]);
@@ -67,10 +67,10 @@ fn nodes_are_served_from_a_range_that_came_later() {
 }
 
 #[test]
-fn members_get_the_family_that_came_later() {
+fn existing_members_get_added_family() {
     let mut state = founded();
     let members = |state: &State| crate::member::members(&state.view());
-    assert_eq!(complete(&state.view(), &members(&state)), None, "nobody lacks what there is not");
+    assert_eq!(complete(&state.view(), &members(&state)), None, "no member lacks a family that the cluster does not have");
     let six = add(&state.view(), net("fd42::/48"), None, &[]).unwrap();
     assert!(put_in(&mut state, 2, six));
     let given = complete(&state.view(), &members(&state)).unwrap();
@@ -80,7 +80,7 @@ fn members_get_the_family_that_came_later() {
 }
 
 #[test]
-fn a_node_gets_a_range_of_each_family_in_the_founding_order() {
+fn node_gets_range_of_each_family_in_bootstrap_order() {
     let pool = |range, node_prefix| Pool { range: net(range), node_prefix };
     let pools = [pool("fd42::/48", 64), pool("10.42.0.0/24", 24), pool("10.44.0.0/24", 25)];
     let taken = BTreeSet::from([net("10.42.0.0/24")]);

@@ -1,4 +1,4 @@
-//! Who is left after a recovery, applied to a real store.
+//! Tests which members remain after a recovery, against a real store.
 
 use store::{Entry, Outcome, State};
 
@@ -47,8 +47,8 @@ fn gone(state: &State) -> Vec<u64> {
 }
 
 #[test]
-fn a_survivor_votes_alone_and_forgets_who_voted_beside_it() {
-    // Who voted last, as the log of the survivor has it, and who is forgotten.
+fn survivor_becomes_sole_voter_and_removes_other_voters() {
+    // The survivor, the voters according to its log, and the members that are removed.
     let rows: [(u64, &[u64], &[u64]); 3] =
         [(1, &[1, 2, 3], &[2, 3]), (2, &[1, 2, 4], &[1, 3, 4]), (5, &[], &[1, 2, 3])];
     for (survivor, voters, forgotten) in rows {
@@ -65,7 +65,7 @@ fn a_survivor_votes_alone_and_forgets_who_voted_beside_it() {
 }
 
 #[test]
-fn a_restored_state_has_one_new_member_which_may_have_an_old_name() {
+fn restore_leaves_one_new_member_that_may_reuse_name() {
     let mut state = state();
     let new = Member { id: NodeId(9), key: KeyFingerprint([9; 32]), ..with_pods(2, Role::Voter) };
     let recovery = restore(&state.view(), new.clone(), 3, RequestId(99)).unwrap();
@@ -76,7 +76,7 @@ fn a_restored_state_has_one_new_member_which_may_have_an_old_name() {
 }
 
 #[test]
-fn what_is_no_cluster_or_no_member_is_refused() {
+fn rejects_missing_cluster_or_member() {
     let (none, some) = (State::default(), state());
     let survive = |state: &State| survive(&state.view(), NodeId(8), &BTreeSet::new(), 1, RequestId(1)).unwrap_err();
     assert_eq!(survive(&none), RecoveryRefused::Unfounded);

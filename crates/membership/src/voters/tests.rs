@@ -1,4 +1,4 @@
-//! Tables of the quorum's rules: what the plan wants, and the steps it takes until it rests.
+//! Table-driven tests of the voter planner: the desired set and the steps toward it.
 
 use super::*;
 use crate::fixture::member;
@@ -12,7 +12,7 @@ fn quorum(voters: &[u64], learners: &[u64]) -> Quorum {
     Quorum { leader, voters: ids(voters), learners: ids(learners), caught_up: ids(learners), rewound: ids(&[]) }
 }
 
-/// Carries the plan out until it rests, and returns the steps.
+/// Executes the plan until it converges, and returns the steps.
 fn settle(members: &mut Vec<Member>, quorum: &mut Quorum, dead: &BTreeSet<NodeId>) -> Vec<Step> {
     let mut steps = Vec::new();
     while let Some(step) = plan(members, quorum, dead, MAX_VOTERS) {
@@ -32,13 +32,13 @@ fn settle(members: &mut Vec<Member>, quorum: &mut Quorum, dead: &BTreeSet<NodeId
             Step::Remove(id) => members.retain(|member| member.id != *id),
         }
         steps.push(step);
-        assert!(steps.len() < 50, "the plan must come to rest: {steps:?}");
+        assert!(steps.len() < 50, "the plan must converge: {steps:?}");
     }
     steps
 }
 
 #[test]
-fn quorum_follows_the_number_of_members() {
+fn voter_count_follows_member_count() {
     for (count, voters, standbys) in [(1, 1, 0), (2, 1, 1), (3, 3, 0), (4, 3, 1), (5, 5, 0), (9, 5, 2)] {
         let mut members: Vec<_> = (1..=count).map(|id| member(id, Role::Worker)).collect();
         let mut state = quorum(&[1], &[]);
@@ -49,7 +49,7 @@ fn quorum_follows_the_number_of_members() {
 }
 
 #[test]
-fn three_members_become_voters_in_one_step_once_both_learners_caught_up() {
+fn promotes_two_caught_up_learners_in_one_step() {
     let mut members: Vec<_> = (1..=3).map(|id| member(id, Role::Standby)).collect();
     let mut state = quorum(&[1], &[2, 3]);
     assert_eq!(plan(&members, &state, &ids(&[]), 5), Some(Step::SetVoters(ids(&[1, 2, 3]))));
@@ -60,7 +60,7 @@ fn three_members_become_voters_in_one_step_once_both_learners_caught_up() {
 }
 
 #[test]
-fn a_dead_voter_is_replaced_by_a_standby_but_never_dropped_without_one() {
+fn replaces_dead_voter_only_with_standby() {
     let mut members: Vec<_> = (1..=4).map(|id| member(id, Role::Voter)).collect();
     let mut state = quorum(&[1, 2, 3], &[4]);
     settle(&mut members, &mut state, &ids(&[2]));
@@ -72,7 +72,7 @@ fn a_dead_voter_is_replaced_by_a_standby_but_never_dropped_without_one() {
 }
 
 #[test]
-fn a_leaving_member_gives_up_its_vote_and_is_removed() {
+fn leaving_member_is_demoted_and_removed() {
     let mut members: Vec<_> = (1..=3).map(|id| member(id, Role::Voter)).collect();
     members[0].leaving = true;
     let mut state = quorum(&[1, 2, 3], &[]);
@@ -95,7 +95,7 @@ fn zones_and_preferences_are_respected() {
     assert!(wanted_voters(&members, &state, &ids(&[]), 3).contains(&NodeId(2)));
 }
 
-/// Four or more members, voters and learners by id; returns the voters once the plan rests.
+/// Runs the plan for `count` members with the given voters and learners, and returns the final voters.
 fn settled(
     count: u64,
     voters: &[u64],
@@ -114,16 +114,16 @@ fn settled(
 }
 
 #[test]
-fn the_dead_are_replaced_one_after_the_other_and_take_no_vote_back() {
+fn replaced_voters_do_not_regain_vote() {
     for (count, voters, learners, dead, expect) in [
         (7, &[1, 2, 3, 4, 5][..], &[6, 7][..], &[5][..], &[1, 2, 3, 4, 6][..]),
         (7, &[1, 2, 3, 4, 6], &[7], &[4, 5], &[1, 2, 3, 6, 7]),
-        // The dead came back: it waits as a standby.
+        // The dead voter came back and waits as a standby.
         (7, &[1, 2, 3, 6, 7], &[], &[], &[1, 2, 3, 6, 7]),
         (7, &[1, 2, 3, 6, 7], &[4, 5], &[2], &[1, 3, 4, 6, 7]),
-        // The leader died, another leads.
+        // The leader died and another was elected.
         (4, &[1, 2, 3], &[4], &[1], &[2, 3, 4]),
-        // Nobody is left to replace them: the set never shrinks.
+        // No replacement is left, and the set never shrinks.
         (5, &[1, 2, 3, 4, 5], &[], &[4, 5], &[1, 2, 3, 4, 5]),
         (3, &[1, 2, 3], &[], &[2, 3], &[1, 2, 3]),
     ] {
@@ -132,7 +132,7 @@ fn the_dead_are_replaced_one_after_the_other_and_take_no_vote_back() {
 }
 
 #[test]
-fn who_may_never_vote_replaces_nobody_and_gives_its_vote_up() {
+fn never_voter_is_not_promoted_and_is_demoted() {
     let never = |of: u64| {
         move |member: &mut Member| {
             if member.id == NodeId(of) {
@@ -146,7 +146,7 @@ fn who_may_never_vote_replaces_nobody_and_gives_its_vote_up() {
 }
 
 #[test]
-fn voters_spread_over_zones_that_come_later_and_then_rest() {
+fn voters_spread_over_new_zones_and_converge() {
     let zones = |zones: &'static str| {
         move |member: &mut Member| {
             let at = usize::try_from(member.id.0 - 1).unwrap();
@@ -154,11 +154,11 @@ fn voters_spread_over_zones_that_come_later_and_then_rest() {
         }
     };
     for (names, voters, learners, dead, expect) in [
-        // One vote a zone, as soon as there are three.
+        // One voter per zone, as soon as there are three zones.
         ("aabc", &[1, 2, 3][..], &[4][..], &[][..], &[1, 3, 4][..]),
         ("aabb", &[1, 2, 3], &[4], &[], &[1, 2, 3]),
         ("aaaa", &[1, 2, 3], &[4], &[], &[1, 2, 3]),
-        // A zone died: its vote goes elsewhere rather than nowhere.
+        // A zone failed, so its voter moves to another zone.
         ("abca", &[1, 2, 3], &[4], &[3], &[1, 2, 4]),
         ("abcabc", &[1, 2, 3, 4, 5], &[6], &[3], &[1, 2, 4, 5, 6]),
     ] {
@@ -168,7 +168,7 @@ fn voters_spread_over_zones_that_come_later_and_then_rest() {
 }
 
 #[test]
-fn a_standby_that_has_the_log_takes_a_dead_voters_place_before_a_better_one_has_it() {
+fn caught_up_standby_replaces_dead_voter_before_better_candidate() {
     let mut members: Vec<_> = (1..=4).map(|id| member(id, Role::Voter)).collect();
     members.push(member(5, Role::Standby));
     members[3].role = Role::Standby;
@@ -178,11 +178,11 @@ fn a_standby_that_has_the_log_takes_a_dead_voters_place_before_a_better_one_has_
     let mut state = quorum(&[1, 2, 3], &[4, 5]);
     state.caught_up = ids(&[4]);
     assert_eq!(plan(&members, &state, &ids(&[3]), 3), Some(Step::SetVoters(ids(&[1, 2, 4]))));
-    assert!(!matches!(plan(&members, &state, &ids(&[]), 3), Some(Step::SetVoters(_))), "nobody is dead");
+    assert!(!matches!(plan(&members, &state, &ids(&[]), 3), Some(Step::SetVoters(_))), "no voter is dead");
 }
 
 #[test]
-fn a_removal_that_would_cost_the_quorum_is_refused_with_the_remedy() {
+fn rejects_removal_that_would_lose_quorum() {
     for (count, voters, silent, leaver, expect) in [
         (1, &[1][..], &[][..], 1, Some("is the last member")),
         (3, &[1, 2, 3], &[3], 3, None),
@@ -205,16 +205,16 @@ fn a_removal_that_would_cost_the_quorum_is_refused_with_the_remedy() {
 }
 
 #[test]
-fn a_vote_is_not_handed_to_the_dead() {
+fn dead_member_is_not_promoted() {
     let mut members = vec![member(1, Role::Voter), member(2, Role::Standby)];
     members[0].leaving = true;
     let state = quorum(&[1], &[2]);
-    assert_eq!(plan(&members, &state, &ids(&[2]), 5), None, "the leaver waits for its heir");
+    assert_eq!(plan(&members, &state, &ids(&[2]), 5), None, "the leaving member waits for a successor");
     assert_eq!(plan(&members, &state, &ids(&[]), 5), Some(Step::SetVoters(ids(&[2]))));
 }
 
 #[test]
-fn a_dead_voter_keeps_its_vote_rather_than_a_dead_newcomer_gets_one() {
+fn dead_voter_is_not_replaced_by_dead_newcomer() {
     let mut members: Vec<_> = (1..=6).map(|id| member(id, Role::Voter)).collect();
     members.iter_mut().for_each(|one| one.zone = "a".into());
     members[5] = member(6, Role::Standby);
@@ -224,23 +224,23 @@ fn a_dead_voter_keeps_its_vote_rather_than_a_dead_newcomer_gets_one() {
 }
 
 #[test]
-fn a_voter_whose_disk_was_put_back_becomes_a_learner_and_is_promoted_again() {
+fn rolled_back_voter_is_demoted_and_promoted_again() {
     let mut members: Vec<_> = (1..=3).map(|id| member(id, Role::Voter)).collect();
     let mut state = Quorum { rewound: ids(&[3]), ..quorum(&[1, 2, 3], &[]) };
     assert_eq!(plan(&members, &state, &ids(&[]), 5), Some(Step::SetVoters(ids(&[1, 2]))));
-    // As a learner it has nothing to forget; first it gets the log.
+    // As a learner it has no vote to lose. It first receives the log.
     state = Quorum { caught_up: ids(&[]), ..quorum(&[1, 2], &[3]) };
     assert_eq!(settle(&mut members, &mut state, &ids(&[])), [Step::SetRole(NodeId(3), Role::Standby)]);
     state.caught_up = ids(&[3]);
     assert_eq!(plan(&members, &state, &ids(&[]), 5), Some(Step::SetVoters(ids(&[1, 2, 3]))));
-    // Without it, those that are left could not agree.
+    // Without it, the remaining voters would have no quorum.
     let state = Quorum { rewound: ids(&[3]), ..quorum(&[1, 2, 3], &[]) };
     let voters: Vec<_> = (1..=3).map(|id| member(id, Role::Voter)).collect();
     assert_eq!(plan(&voters, &state, &ids(&[2]), 5), None);
 }
 
 #[test]
-fn a_dead_one_of_four_voters_is_replaced_although_no_fifth_lives() {
+fn replaces_dead_one_of_four_voters_without_fifth() {
     let mut state = quorum(&[1, 2, 3, 4], &[5, 6]);
     state.caught_up.remove(&NodeId(6));
     for leaver in [3, 4] {

@@ -53,7 +53,7 @@ pub(crate) struct ApiProbes {
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ApiFailure {
-    /// Its name.
+    /// The member's name.
     pub(crate) name: String,
     /// The address and the error.
     pub(crate) error: String,
@@ -127,7 +127,7 @@ async fn get_readyz(tls: Arc<ClientConfig>, address: SocketAddr) -> Result<()> {
         let response = sender.send_request(request.body(Empty::<bytes::Bytes>::new())?).await?;
         let status = response.status();
         let body = Limited::new(response.into_body(), RESPONSE_MAX).collect().await.map_err(|error| anyhow!(error))?;
-        // The body is not shown: whoever has that address wrote it.
+        // The body is not shown, because any host at that address could have written it.
         let lacks_quorum = String::from_utf8_lossy(&body.to_bytes()).contains("[-]storage");
         ensure!(!lacks_quorum, "its API server cannot confirm a read with a quorum");
         ensure!(status.is_success(), "/readyz returned {status}");
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_round_ends_at_its_deadline_and_counts_what_did_not_finish() {
+    async fn round_stops_at_deadline_and_counts_unfinished_probes() {
         let mut probes = vec![
             async { ("b".to_owned(), Ok(())) }.boxed(),
             async { ("a".to_owned(), Err(anyhow!("connection refused"))) }.boxed(),

@@ -1,4 +1,4 @@
-//! The node's side of `mesh backup`: the archive's bytes in frames, an empty one at the end. See `actors::backup`.
+//! The server side of `mesh backup`. Streams the archive in frames and ends with an empty frame. See `actors::backup`.
 
 use actors::Node;
 use actors::store::backup::Backup;
@@ -10,13 +10,14 @@ use tracing::info;
 use super::Answer;
 use crate::command::backup::Taken;
 
-/// Pieces that may wait for the command: one is made while one is sent. A slow disk or pipe slows the making down.
+/// Number of buffered chunks: one is encoded while another is sent. A slow disk or pipe applies backpressure to the
+/// encoder.
 const PIECES: usize = 2;
 
-/// Largest frame, in bytes; a piece may need several.
+/// Maximum frame size in bytes. A chunk may span several frames.
 const FRAME_BYTES: usize = 1 << 20;
 
-/// Answers, then sends. A failure on the way ends the channel before the empty frame.
+/// Sends the response, then the archive. On failure the channel closes without the final empty frame.
 pub(super) async fn send(node: &Node, mut channel: Channel) -> Result<()> {
     let taken = Backup::take(node.context()).await;
     let answer: Answer = match &taken {
@@ -28,12 +29,12 @@ pub(super) async fn send(node: &Node, mut channel: Channel) -> Result<()> {
     };
     channel.send(&serde_json::to_vec(&answer)?).await?;
     let Ok(backup) = taken else { return Ok(channel.finish().await?) };
-    info!(revision = backup.header().revision, "a backup is taken");
+    info!(revision = backup.header().revision, "taking a backup");
     let (sender, mut pieces) = mpsc::channel(PIECES);
-    // Encoding is work; it is done beside what serves clients.
+    // Encoding is CPU-bound, so keep it off the threads that serve clients.
     let making = tokio::task::spawn_blocking(move || {
         for piece in backup.pieces() {
-            // The command may have ended.
+            // The client may have disconnected.
             if sender.blocking_send(piece).is_err() {
                 return;
             }

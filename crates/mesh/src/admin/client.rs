@@ -1,4 +1,4 @@
-//! The command's side of the admin socket.
+//! The client side of the admin socket.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -12,28 +12,28 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Answer, Request, SOCKET};
 
-/// How long a node may take to answer: leaving takes the longest.
+/// How long to wait for a response. Sized for the slowest request, which is leaving the cluster.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 
-/// Between two looks for the socket of a node that is still starting; there is no event to wait for.
+/// How often to poll for the socket of a node that is still starting. There is no event to wait for.
 const LOOK_PERIOD: Duration = Duration::from_millis(50);
 
-/// Asks the running node.
+/// Sends a request to the running node and returns its response.
 pub(crate) async fn ask<T: DeserializeOwned>(data_dir: &Path, request: &Request) -> Result<T> {
     exchange(connect(data_dir).await?, request, ANSWER_LIMIT).await
 }
 
-/// As [`ask`], for work that takes as long as `limit`.
+/// Like [`call`], with `limit` as the timeout.
 pub(crate) async fn ask_for<T: DeserializeOwned>(data_dir: &Path, request: &Request, limit: Duration) -> Result<T> {
     exchange(connect(data_dir).await?, request, limit).await
 }
 
-/// As [`ask`], where more frames follow the answer.
+/// Like [`call`], but also returns the channel, for frames that follow the response.
 pub(crate) async fn stream<T: DeserializeOwned>(data_dir: &Path, request: &Request) -> Result<(T, Channel)> {
     talk(connect(data_dir).await?, request, ANSWER_LIMIT).await
 }
 
-/// As [`ask`], where the node may not run yet.
+/// Like [`call`], but first waits for the node to start.
 pub(crate) async fn ask_within<T: DeserializeOwned>(
     data_dir: &Path,
     request: &Request,
@@ -50,22 +50,22 @@ pub(crate) async fn ask_within<T: DeserializeOwned>(
     exchange(stream, request, patience + ANSWER_LIMIT).await
 }
 
-/// Nobody listens there, or there is no such folder.
+/// Returns whether the error means that no node is listening on the socket.
 fn is_absent(error: &std::io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused | ErrorKind::NotADirectory)
 }
 
-/// Whether a node runs here.
+/// Returns whether a node is running in this data directory.
 pub(crate) async fn running(data_dir: &Path) -> Result<bool> {
     let path = data_dir.join(SOCKET);
     match UnixStream::connect(&path).await {
         Ok(_) => Ok(true),
         Err(error) if is_absent(&error) => Ok(false),
-        Err(error) => Err(error).with_context(|| format!("{}: run this as the user that runs mesh", path.display())),
+        Err(error) => Err(error).with_context(|| format!("cannot connect to {} (run this command as the user that runs mesh)", path.display())),
     }
 }
 
-/// The process that runs here: its answers end before it does.
+/// Returns the running node's process ID. The node closes its socket before the process exits.
 pub(crate) async fn process(data_dir: &Path) -> Result<Option<u32>> {
     let process = connect(data_dir).await?.peer_cred()?.pid();
     Ok(process.and_then(|id| id.try_into().ok()))
@@ -76,11 +76,11 @@ async fn connect(data_dir: &Path) -> Result<UnixStream> {
     match UnixStream::connect(&path).await {
         Ok(stream) => Ok(stream),
         Err(error) if is_absent(&error) => bail!(
-            "mesh does not run here (nothing answers at {}): start it with `mesh up`, or name its data directory with \
-             --data-dir",
+            "mesh is not running (cannot connect to {}): start it with `mesh up`, or set --data-dir to its \
+             data directory",
             path.display()
         ),
-        Err(error) => Err(error).with_context(|| format!("{}: run this as the user that runs mesh", path.display())),
+        Err(error) => Err(error).with_context(|| format!("cannot connect to {} (run this command as the user that runs mesh)", path.display())),
     }
 }
 
@@ -94,9 +94,9 @@ async fn talk<T: DeserializeOwned>(stream: UnixStream, request: &Request, limit:
     let ask = async {
         channel.send(&serde_json::to_vec(request)?).await?;
         channel.finish().await?;
-        channel.receive().await?.ok_or_else(|| anyhow!("mesh ended before it answered"))
+        channel.receive().await?.ok_or_else(|| anyhow!("mesh exited before it responded"))
     };
-    let answer = timeout(limit, ask).await.map_err(|_| anyhow!("mesh gave no answer within {limit:?}"))??;
+    let answer = timeout(limit, ask).await.map_err(|_| anyhow!("mesh did not respond within {limit:?}"))??;
     let answer: Answer = serde_json::from_slice(&answer)?;
     Ok((serde_json::from_value(answer.map_err(|words| anyhow!(words))?)?, channel))
 }

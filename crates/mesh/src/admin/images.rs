@@ -1,4 +1,4 @@
-//! Images of this node: taken, listed, forgotten by its container runtime. Main type: [`Image`].
+//! The server side of `mesh image`: imports, lists and removes images through the container runtime.
 
 use std::path::Path;
 
@@ -8,15 +8,15 @@ use runtime::ContainerRuntime;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// An image as commands show it.
+/// An image, as `mesh image` prints it.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Image {
-    /// Its full name.
+    /// The fully qualified reference.
     pub(crate) reference: String,
-    /// Digest of its manifest.
+    /// The manifest digest.
     pub(crate) digest: String,
-    /// Of its layers, as they are stored.
+    /// The total size of the stored layers.
     pub(crate) size_bytes: u64,
 }
 
@@ -26,7 +26,7 @@ impl From<runtime::Image> for Image {
     }
 }
 
-/// Takes the images of an archive and tells which.
+/// Imports the images in an archive and returns them.
 pub(super) async fn import(context: &Context, archive: &Path) -> Result<Value> {
     let images = containers(context)?.import(archive).await?;
     for image in &images {
@@ -35,16 +35,16 @@ pub(super) async fn import(context: &Context, archive: &Path) -> Result<Value> {
     shown(images)
 }
 
-/// All images.
+/// Lists all images on this node.
 pub(super) async fn list(context: &Context) -> Result<Value> {
     shown(containers(context)?.images().await?)
 }
 
-/// Forgets an image; tells its full name.
+/// Removes an image and returns its fully qualified reference.
 pub(super) async fn remove(context: &Context, reference: &str) -> Result<Value> {
     let runtime = containers(context)?;
     match runtime.image(reference).await? {
-        None => bail!("there is no image {reference:?} on node {}: `mesh image list` shows them", context.name),
+        None => bail!("image {reference:?} not found on node {}: run `mesh image list` to see its images", context.name),
         Some(image) => {
             runtime.remove_image(&image.reference).await?;
             Ok(image.reference.into())
@@ -58,6 +58,6 @@ fn shown(images: Vec<runtime::Image>) -> Result<Value> {
 }
 
 fn containers(context: &Context) -> Result<&dyn ContainerRuntime> {
-    let missing = || anyhow!("node {} runs no pods, and so has no images: it was started with --no-pods", context.name);
+    let missing = || anyhow!("node {} has no images because it was started with --no-pods", context.name);
     context.runtime.as_deref().ok_or_else(missing)
 }

@@ -1,4 +1,4 @@
-//! One round of `mesh ping`: the node asks a member at both of its endpoints. Main type: [`Pinged`].
+//! The server side of `mesh ping`: probes a member's control endpoint and pod endpoint.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -10,41 +10,41 @@ use membership::Member;
 use net_pod::pod::overlay_address;
 use serde::{Deserialize, Serialize};
 
-/// What came back from a member.
+/// The result of pinging one member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Pinged {
-    /// Its name.
+    /// The member's name.
     pub(crate) name: String,
-    /// Its control endpoint.
+    /// The member's control endpoint.
     pub(crate) control_address: Option<SocketAddr>,
-    /// Its pods' endpoint, and its address within the cluster; absent where it or this node runs no pods.
+    /// The member's pod endpoint and overlay address. `None` if either node runs no pods.
     pub(crate) pods_address: Option<(SocketAddr, IpAddr)>,
-    /// A question over the control endpoint.
+    /// The result of a request to the control endpoint.
     pub(crate) control: Sounding,
-    /// A packet through the pods' tunnel; absent as above.
+    /// The result of an ICMP echo through the pod tunnel. `None` if either node runs no pods.
     pub(crate) pods: Option<Sounding>,
-    /// How far its clock is ahead of ours, in milliseconds.
+    /// How far the member's clock is ahead of this node's, in milliseconds.
     pub(crate) ahead_millis: Option<i64>,
-    /// The last entry that it has applied.
+    /// The index of the last log entry that the member applied.
     #[serde(default)]
     pub(crate) applied: Option<u64>,
 }
 
-/// Microseconds there and back, or why nothing came.
+/// The round-trip time in microseconds, or an error message.
 pub(crate) type Sounding = std::result::Result<u64, String>;
 
-/// Asks the member of this name, at both endpoints at once.
+/// Pings the member with this name or ID.
 pub(crate) async fn ping(context: &Context, name: &str, limit: Duration) -> Result<Pinged> {
     let members = members(context);
     let Some(member) = members.iter().find(|member| member.name == name || member.id.to_string() == name) else {
         let names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
-        bail!("there is no member {name:?}, only {}", names.join(", "));
+        bail!("member {name:?} not found; the members are {}", names.join(", "));
     };
     Ok(sound(context, member, limit).await)
 }
 
-/// All members, as this node knows them.
+/// Returns all members in this node's membership feed.
 pub(crate) fn members(context: &Context) -> Vec<Member> {
     context
         .feed
@@ -54,7 +54,7 @@ pub(crate) fn members(context: &Context) -> Vec<Member> {
         .unwrap_or_default()
 }
 
-/// Asks a member at both endpoints at once.
+/// Probes both endpoints of a member concurrently.
 pub(crate) async fn sound(context: &Context, member: &Member, limit: Duration) -> Pinged {
     let inner = member.pod_ranges.iter().find_map(|range| overlay_address(*range));
     let pods_address = member.pod_addresses.first().copied().zip(inner).filter(|_| context.config.pods);
@@ -63,7 +63,7 @@ pub(crate) async fn sound(context: &Context, member: &Member, limit: Duration) -
         let asked = tokio::task::spawn_blocking(move || net_cluster::icmp::echo(inner, limit));
         Some(match asked.await {
             Ok(Ok(took)) => Ok(micros(took)),
-            Ok(Err(error)) if error.kind() == std::io::ErrorKind::TimedOut => Err("no answer".into()),
+            Ok(Err(error)) if error.kind() == std::io::ErrorKind::TimedOut => Err("no response".into()),
             Ok(Err(error)) => Err(error.to_string()),
             Err(error) => Err(error.to_string()),
         })

@@ -1,4 +1,4 @@
-//! The node's side of `mesh pod-range`.
+//! The server side of `mesh pod-range`.
 
 use actors::context::Context;
 use actors::context::feed::Feed;
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::secrets::voter;
 
-/// All, and how many nodes have a part of each.
+/// Lists the pod ranges and how many nodes use each.
 pub(super) async fn list(context: &Context) -> Result<Value> {
     voter(context).await?;
     let view = context.newest_view().await.map_err(|error| anyhow!(error))?;
@@ -21,7 +21,7 @@ pub(super) async fn list(context: &Context) -> Result<Value> {
     Ok(rows.collect())
 }
 
-/// One more.
+/// Adds a pod range.
 pub(super) async fn add(context: &Context, range: IpNet, node_prefix: Option<u8>) -> Result<Value> {
     voter(context).await?;
     let view = context.newest_view().await.map_err(|error| anyhow!(error))?;

@@ -1,4 +1,4 @@
-//! The cluster's secrets, as commands ask for them. Main function: [`voter`].
+//! Access to the cluster's secrets for admin requests.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use membership::{Role, member};
 use net_cluster::seal::SealKey;
 use tokio::time::timeout;
 
-/// How long a voter may take to get the cluster key that was replaced while it was down.
+/// How long to wait for a cluster key that was rotated while this voter was down.
 const KEY_LIMIT: Duration = Duration::from_secs(5);
 
-/// The cluster's secrets, which only a voter has.
+/// Returns the cluster's secrets. Fails unless this node is a voter.
 pub(super) async fn voter(context: &Context) -> Result<Secrets> {
-    // One that was down may hold what was replaced meanwhile; it gets the present key within moments.
+    // A voter that was down may hold an outdated key. It receives the current one shortly after it starts.
     let view = context.newest_view().await.map_err(|error| anyhow!(error))?;
     let is_voter = member::member(&view, context.id()).is_some_and(|member| member.role == Role::Voter);
     let mut key = context.cluster_key.subscribe();
@@ -26,5 +26,5 @@ pub(super) async fn voter(context: &Context) -> Result<Secrets> {
     }
     let peers = context.peers.load();
     let voters: Vec<_> = peers.iter().filter(|peer| peer.role == Role::Voter).map(|peer| peer.name.clone()).collect();
-    bail!("node {} is no voter and holds no secrets of the cluster: run this on {}", context.name, voters.join(" or "))
+    bail!("node {} is not a voter and does not hold the cluster's secrets: run this on {}", context.name, voters.join(" or "))
 }

@@ -1,4 +1,5 @@
-//! The node's side of the admin socket. Who may open it is the file system's matter: mode 0600 in a 0700 folder.
+//! The server side of the admin socket. File permissions control access: the socket has mode 0600, in a directory with
+//! mode 0700.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -24,32 +25,33 @@ use tracing::debug;
 use super::secrets::voter;
 use super::{Answer, Down, Request, backup, images, ping, pod_ranges, status, steer, tokens, trust};
 
-/// Largest question, in bytes.
+/// Maximum request size in bytes.
 const QUESTION_LIMIT: usize = 64 << 10;
 
-/// How long a command may take to ask.
+/// How long a client may take to send its request.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long after a broken answer the reason for it may come.
+/// How long to wait for the removal notice after a leave request fails.
 const DISMISSAL_GRACE: Duration = Duration::from_secs(2);
 
-/// How long leaving may take.
+/// How long to wait for one voter to remove this node.
 const LEAVE_LIMIT: Duration = Duration::from_secs(40);
 
-/// Why the node is to end.
+/// Why the node is shutting down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Farewell {
-    /// It has left the cluster.
+    /// The node left the cluster.
     Left,
-    /// Somebody wants it down.
+    /// The user ran `mesh down`.
     Down,
 }
 
-/// Takes the questions of local commands.
+/// Serves requests from local CLI commands.
 pub(crate) struct Server(UnixListener);
 
 impl Server {
-    /// Opens the socket. One that a crash left behind is replaced; a running node would hold the data directory's lock.
+    /// Binds the socket, replacing one left by a crash. This is safe because a running node would hold the data
+    /// directory's lock.
     pub(crate) fn open(path: &Path) -> Result<Self> {
         let _ = std::fs::remove_file(path);
         let listener = UnixListener::bind(path).with_context(|| path.display().to_string())?;
@@ -57,14 +59,14 @@ impl Server {
         Ok(Self(listener))
     }
 
-    /// Answers until a command ends this node.
+    /// Serves requests until one of them shuts the node down.
     pub(crate) async fn run(self, node: Arc<Node>) -> Farewell {
         let (left, mut leaves) = tokio::sync::mpsc::channel(1);
         loop {
             let stream = tokio::select! {
                 accepted = self.0.accept() => match accepted {
                     Ok((stream, _)) => stream,
-                    Err(error) => { debug!(%error, "command not heard"); continue }
+                    Err(error) => { debug!(%error, "failed to accept an admin connection"); continue }
                 },
                 Some(farewell) = leaves.recv() => return farewell,
             };
@@ -73,14 +75,14 @@ impl Server {
                 match answer(&node, stream).await {
                     Ok(Some(farewell)) => drop(left.send(farewell).await),
                     Ok(None) => {}
-                    Err(error) => debug!(%error, "command not answered"),
+                    Err(error) => debug!(%error, "failed to serve an admin request"),
                 }
             });
         }
     }
 }
 
-/// Answers one question; tells whether this node ends by it.
+/// Serves one request. Returns a reason if the node must now shut down.
 async fn answer(node: &Node, stream: UnixStream) -> Result<Option<Farewell>> {
     let (reader, writer) = stream.into_split();
     let mut channel = Channel::new(reader, writer);
@@ -123,7 +125,7 @@ async fn decide(node: &Node, request: Request) -> Result<Value> {
         Request::Rotation => trust::needs(context).await,
         Request::FinishRotation { force } => trust::finish(context, force).await,
         Request::Remove { node, force } => {
-            // A node that is no voter may be anybody's: it must not be able to throw others out.
+            // A non-voter is less trusted, so it must not be able to remove other members.
             voter(context).await?;
             let removed = removal::remove(context, &node, force).await?;
             Ok(json!({ "name": removed.name, "id": removed.id.to_string() }))
@@ -143,8 +145,8 @@ async fn decide(node: &Node, request: Request) -> Result<Value> {
             let down = Down { name: context.name.clone(), pid: std::process::id(), state_dir };
             Ok(serde_json::to_value(down)?)
         }
-        // Not answered here: more follows its answer.
-        Request::Backup => bail!("a backup is sent, not answered"),
+        // `serve_connection` handles backups, because the archive follows the response.
+        Request::Backup => bail!("a backup request must be streamed"),
         Request::Ping { node, limit_millis } => {
             Ok(serde_json::to_value(ping::ping(context, &node, Duration::from_millis(limit_millis)).await?)?)
         }
@@ -164,7 +166,7 @@ async fn decide(node: &Node, request: Request) -> Result<Value> {
     }
 }
 
-/// The members that would be left without this node: at least one.
+/// Returns the other members. Fails if this node is the only one.
 fn others(context: &Context) -> Result<Vec<Arc<net_cluster::Peer>>> {
     let peers = context.peers.load();
     let others: Vec<_> = peers.iter().filter(|peer| peer.id != context.id()).cloned().collect();
@@ -172,7 +174,8 @@ fn others(context: &Context) -> Result<Vec<Arc<net_cluster::Peer>>> {
         let data = &context.config.data_dir;
         let note = Note::find(data).map(|(path, _)| format!(" and {}", path.display())).unwrap_or_default();
         bail!(
-            "node {} is the only member, and the cluster would be gone: stop it and remove {}{note} to give it up",
+            "node {} is the only member and cannot leave: to delete the cluster, stop the node and remove \
+             {}{note}",
             context.name,
             data.display()
         );
@@ -184,19 +187,21 @@ async fn leave(context: &Context) -> Result<Value> {
     let others = others(context)?;
     context.leaving.store(true, Ordering::Relaxed);
     let mut last = anyhow!("no other voter is known");
-    // Who does not vote may not write it down: then this node does, and hands its vote to one of the others first.
+    // A non-voter cannot commit the removal. The last voter therefore commits its own, after handing its vote to
+    // another member.
     let is_last = context.raft.status().voters.iter().eq([&context.id()]);
     for voter in others.iter().filter(|peer| peer.role == Role::Voter || is_last || others.len() == 1) {
         if is_last {
             context.endpoint.believe(voter.id);
         }
-        // Whoever hears first of the removal tells it: the voter asked, or another that refuses us from now on.
+        // The confirmation comes either from the voter's response or from any member that now rejects this node.
         let mut dismissed = context.endpoint.dismissed();
         let gone = async {
             let asked = tokio::select! {
                 asked = async {
                     if is_last {
-                        // Ends when this node hears no more of the cluster, which then has another voter to ask.
+                        // Returns once this node is cut off from the cluster, which by then has another voter to handle
+                        // the request.
                         let _ = removal::forget(context, context.id()).await;
                     }
                     ask_to_leave(context, voter.id).await
@@ -204,7 +209,8 @@ async fn leave(context: &Context) -> Result<Value> {
                 Ok(_) = dismissed.wait_for(Option::is_some) => return Ok(()),
             };
             match asked {
-                // The answer may have broken off because the removal closes our connections: that word follows at once.
+                // The removal closes this node's connections, which can abort the response. The removal notice then
+                // follows immediately.
                 Err(_) if timeout(DISMISSAL_GRACE, dismissed.wait_for(Option::is_some)).await.is_ok() => Ok(()),
                 asked => asked,
             }
@@ -212,11 +218,11 @@ async fn leave(context: &Context) -> Result<Value> {
         match timeout(LEAVE_LIMIT, gone).await {
             Ok(Ok(())) => return Ok(json!(context.name)),
             Ok(Err(error)) => last = error,
-            Err(_) => last = anyhow!("{} gave no answer", voter.name),
+            Err(_) => last = anyhow!("{} did not respond", voter.name),
         }
     }
     context.leaving.store(false, Ordering::Relaxed);
-    Err(last.context("this node has not left the cluster"))
+    Err(last.context("failed to leave the cluster"))
 }
 
 async fn ask_to_leave(context: &Context, voter: net_cluster::NodeId) -> Result<()> {
@@ -225,6 +231,7 @@ async fn ask_to_leave(context: &Context, voter: net_cluster::NodeId) -> Result<(
     channel.finish().await?;
     match channel.receive().await? {
         Some(_) => Ok(()),
-        None => bail!("{voter} took note, but the quorum cannot change now: this node is removed as soon as it can"),
+        None => bail!("{voter} recorded the request, but the set of voters cannot change now; this node will be removed as \
+         soon as it can"),
     }
 }

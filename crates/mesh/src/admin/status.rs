@@ -1,4 +1,4 @@
-//! What `mesh status` shows, gathered from agreement, membership and gossip. Main type: [`Status`].
+//! Collects the output of `mesh status` from Raft, the membership feed and gossip.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,86 +16,86 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::api_probe::{ApiProbes, probe_members};
 use crate::telemetry::chain;
 
-/// How long containerd may take to say that it is there: health checks wait for this.
+/// How long containerd may take to respond. Short, because health checks wait for the status.
 const CONTAINERD_LIMIT: Duration = Duration::from_secs(1);
 
 /// How long `mesh status` spends on probing the members' API addresses. `mesh check` waits longer.
 const PROBE_LIMIT: Duration = Duration::from_secs(4);
 
-/// The state of one node and of the cluster as it sees it.
+/// The status of one node and its view of the cluster.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Status {
     /// This node's name.
     pub(crate) name: String,
-    /// This node's id.
+    /// This node's ID.
     pub(crate) id: NodeId,
-    /// Why it is not ready; absent where it is.
+    /// Why the node is not ready, or `None` if it is.
     pub(crate) why_not_ready: Option<String>,
-    /// Id of the cluster.
+    /// The cluster ID.
     pub(crate) cluster: String,
-    /// Name of the leader.
+    /// The leader's name.
     pub(crate) leader: Option<String>,
-    /// The newest term seen.
+    /// The highest Raft term seen.
     pub(crate) term: u64,
-    /// The feature level in force; absent where an older release tells.
+    /// The active feature level. Older releases do not report it.
     #[serde(default)]
     pub(crate) feature_level: Option<u32>,
-    /// The newest feature level that this node's release knows.
+    /// The highest feature level that this node's release supports.
     #[serde(default)]
     pub(crate) newest_feature_level: Option<u32>,
-    /// The last entry applied here.
+    /// The index of the last log entry applied on this node.
     pub(crate) applied: u64,
     /// All members.
     pub(crate) members: Vec<MemberStatus>,
-    /// This node's data plane; absent where it runs no pods.
+    /// The status of this node's data plane, or `None` if the node runs no pods.
     #[serde(default)]
     pub(crate) dataplane: Option<DataplaneStatus>,
-    /// Why containerd does not answer; absent where it does, or runs no pods.
+    /// The error from contacting containerd. `None` if it responds or the node runs no pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) containerd_down: Option<String>,
-    /// This node's actors; for programs.
+    /// The state of this node's actors. Only printed in JSON output.
     pub(crate) actors: Vec<serde_json::Value>,
 }
 
-/// One member.
+/// The status of one member.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct MemberStatus {
-    /// Its name.
+    /// The member's name.
     pub(crate) name: String,
-    /// Its id.
+    /// The member's ID.
     pub(crate) id: NodeId,
-    /// Its part in the quorum.
+    /// Voter, standby or worker.
     pub(crate) role: Role,
-    /// Whether gossip hears of it.
+    /// Whether the member is reachable, according to gossip.
     pub(crate) heard: bool,
-    /// Entries it is behind; known on the leader.
+    /// Replication lag in log entries. Only the leader knows it.
     pub(crate) lag: Option<u64>,
-    /// Its control endpoints.
+    /// The member's control endpoints.
     pub(crate) addresses: Vec<SocketAddr>,
-    /// Its pods' addresses.
+    /// The member's pod CIDRs.
     pub(crate) pod_ranges: Vec<String>,
 }
 
-/// The data plane beside this process.
+/// The status of this node's data plane process.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum DataplaneStatus {
-    /// It runs.
+    /// The data plane is running.
     Up(net_pod::dataplane::Status),
-    /// It does not answer, in words.
+    /// The data plane did not respond. Holds the error message.
     Down(String),
 }
 
 impl Status {
-    /// Members that gossip hears of.
+    /// Returns the number of reachable members.
     pub(crate) fn heard(&self) -> usize {
         self.members.iter().filter(|member| member.heard).count()
     }
 }
 
-/// The status now; with `wait_seconds`, once the node is ready or the time is over.
+/// Returns the current status. With `wait_seconds`, first waits up to that long for the node to become ready.
 pub(crate) async fn of(node: &Node, wait_seconds: Option<u64>) -> Result<Status> {
     let deadline = Instant::now() + Duration::from_secs(wait_seconds.unwrap_or(0));
     let context = node.context();
@@ -116,7 +116,7 @@ pub(crate) async fn of(node: &Node, wait_seconds: Option<u64>) -> Result<Status>
                 _ = live.changed() => {}
             }
         };
-        // Either way the state is looked at again.
+        // Check again after a change or a timeout.
         let _ = timeout_at(deadline, changed).await;
     }
 }
@@ -153,7 +153,7 @@ async fn now(node: &Node) -> Result<Status> {
         cluster: known.cluster,
         leader: group.leader.map(|id| peers.get(id).map_or(id.to_string(), |peer| peer.name.clone())),
         term: group.term,
-        // Who holds the log knows it first.
+        // A node with a copy of the Raft log sees a new level there before it reaches the feed.
         feature_level: feature_level(context).max(Some(features::level(&view))),
         newest_feature_level: Some(features::NEWEST),
         applied: group.last_applied,
@@ -164,7 +164,7 @@ async fn now(node: &Node) -> Result<Status> {
     })
 }
 
-/// As this node heard of it last.
+/// Returns the feature level in this node's membership feed.
 fn feature_level(context: &Context) -> Option<u32> {
     context.feed.borrow().as_ref().map(|feed| feed.feature_level).filter(|level| *level > 0)
 }
@@ -173,7 +173,7 @@ async fn containerd_down(context: &Context) -> Option<String> {
     let runtime = context.runtime.clone()?;
     match timeout(CONTAINERD_LIMIT, runtime.version()).await {
         Ok(answer) => answer.err().map(|error| chain(&error.into())),
-        Err(_) => Some(format!("no answer within {CONTAINERD_LIMIT:?}")),
+        Err(_) => Some(format!("no response within {CONTAINERD_LIMIT:?}")),
     }
 }
 
@@ -185,33 +185,34 @@ async fn dataplane(context: &Context) -> Option<DataplaneStatus> {
     };
     Some(match asked.await {
         Ok(Report::Status(status)) => DataplaneStatus::Up(status),
-        Ok(_) => DataplaneStatus::Down("it answered something else".into()),
+        Ok(_) => DataplaneStatus::Down("unexpected response".into()),
         Err(error) => DataplaneStatus::Down(error.to_string()),
     })
 }
 
-/// A voter is ready with a leader and its API server; another member once it hears a voter to pipe to.
+/// Returns why the node is not ready. A voter needs a leader and a running API server. Any other member needs a
+/// reachable voter to forward API requests to.
 fn why_not_ready(node: &Node, group: &actors::Group) -> Option<String> {
     let context = node.context();
     let peers = context.peers.load();
     let role = peers.get(context.id()).map(|peer| peer.role);
     let live = node.live().borrow().clone();
     match role {
-        None => Some("the membership does not know this node".into()),
+        None => Some("this node is not in the member list".into()),
         Some(Role::Voter) if group.rewound => Some(
-            "its disk was put back to an older state, so it does not vote until a leader has brought it up to date; where none comes \
-             to be, run `mesh recover` on the voter with the newest state"
+            "its disk was rolled back, so it cannot vote until a leader brings it up to date; if no leader is \
+             elected, run `mesh recover` on the voter with the newest state"
                 .into(),
         ),
         Some(Role::Voter) if group.leader.is_none() => {
-            Some("there is no leader: is a majority of the voters up?".into())
+            Some("there is no leader; check that a majority of the voters is running".into())
         }
         Some(Role::Voter) if context.raft.behind().is_some() => {
-            Some("the leader is not heard of: is a majority of the voters up?".into())
+            Some("the leader is unreachable; check that a majority of the voters is running".into())
         }
         Some(Role::Voter) if context.api.borrow().is_none() => Some("the API server is starting".into()),
         Some(Role::Voter) => None,
         Some(_) if peers.iter().any(|peer| peer.role == Role::Voter && live.contains(&peer.id)) => None,
-        Some(_) => Some("no voter is heard of".into()),
+        Some(_) => Some("no voter is reachable".into()),
     }
 }

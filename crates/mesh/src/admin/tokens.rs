@@ -1,4 +1,4 @@
-//! The node's side of `mesh token`.
+//! The server side of `mesh token`.
 
 use actors::boot::token_record;
 use actors::context::{Context, unix_now};
@@ -11,18 +11,18 @@ use store::{Guard, Op};
 
 use super::secrets::voter;
 
-/// The line that the next machine runs. `worker`: that machine is to get no right to vote.
+/// Creates a join token and returns the `mesh join` command line. With `worker`, the joining node may never vote.
 pub(super) async fn create(context: &Context, ttl_seconds: i64, once: bool, worker: bool) -> Result<Value> {
     let secrets = voter(context).await?;
     let view = context.view().await.map_err(|error| anyhow!(error))?;
     ensure!(
         !worker || features::level(&view) >= features::TRUST,
-        "not all members know of tokens for workers: run this release on each of them first"
+        "some members do not support worker tokens: upgrade every member to this release first"
     );
     let known = context.home.membership()?;
     ensure!(
         known.and_then(|known| net_cluster::key::of_certificate(&known.authority)) == Some(secrets.node.fingerprint()),
-        "the authority of nodes was replaced, and this node is getting its new certificate: run this again in a moment"
+        "the node CA was rotated and this node is still renewing its certificate: try again in a moment"
     );
     let token = Token::create(&secrets.node.fingerprint(), &mut rand::rng());
     let record = TokenRecord { worker, ..token_record(&token, unix_now(), ttl_seconds, once) };
@@ -33,20 +33,20 @@ pub(super) async fn create(context: &Context, ttl_seconds: i64, once: bool, work
     Ok(json!(format!("mesh join {address} --token {token}")))
 }
 
-/// All of them.
+/// Lists the join tokens.
 pub(super) async fn list(context: &Context) -> Result<Value> {
     voter(context).await?;
     let view = context.view().await.map_err(|error| anyhow!(error))?;
     Ok(serde_json::to_value(token::tokens(&view))?)
 }
 
-/// Ends one.
+/// Revokes a join token.
 pub(super) async fn revoke(context: &Context, id: &str) -> Result<Value> {
     voter(context).await?;
     let key = keys::token(id);
     let view = context.view().await.map_err(|error| anyhow!(error))?;
     if view.get(&key).is_none() {
-        bail!("there is no token {id:?}: `mesh token list` shows them");
+        bail!("token {id:?} not found: run `mesh token list` to list the tokens");
     }
     context.write(Vec::new(), vec![Op::Delete(key)]).await.map_err(|error| anyhow!(error))?;
     Ok(Value::Null)

@@ -1,4 +1,5 @@
-//! The node's side of `mesh kubeconfig`, `mesh ui`, `mesh revoke` and `mesh rotate`: on voters, which hold the cluster's secrets.
+//! The server side of `mesh kubeconfig`, `mesh ui`, `mesh revoke` and `mesh rotate`. These need the cluster's secrets,
+//! so they work only on voters.
 
 use std::time::Duration;
 
@@ -12,24 +13,24 @@ use serde_json::{Value, json};
 use super::ping;
 use super::secrets::voter;
 
-/// Other nodes that a kubeconfig names: with its own as many as the largest quorum has.
+/// How many other nodes a kubeconfig lists. With this node, that equals the maximum number of voters.
 const OTHERS: usize = 4;
 
-/// Whom a kubeconfig is for; the administrator's user keeps its groups where no other user is named.
+/// Returns the identity for a kubeconfig. Without `user`, that is the administrator with the administrator's groups.
 pub(super) fn holder(user: Option<String>, groups: Vec<String>, ttl_seconds: Option<i64>) -> Result<Holder> {
     let administrator = Holder::administrator();
     let validity = match ttl_seconds {
         Some(seconds) => Duration::from_secs(seconds.try_into()?),
         None => CERTIFICATE_VALIDITY,
     };
-    ensure!(validity <= CERTIFICATE_VALIDITY, "--ttl: a certificate is good for 365d at most");
+    ensure!(validity <= CERTIFICATE_VALIDITY, "--ttl must be at most 365d");
     Ok(match user {
         Some(user) => Holder { user, groups, validity },
         None => Holder { validity, ..administrator },
     })
 }
 
-/// A kubeconfig for this holder.
+/// Issues a kubeconfig for this identity.
 pub(super) async fn kubeconfig(context: &Context, server: Option<String>, holder: Holder) -> Result<Value> {
     let secrets = voter(context).await?;
     let (server, others) = match server {
@@ -41,7 +42,7 @@ pub(super) async fn kubeconfig(context: &Context, server: Option<String>, holder
     Ok(json!(secrets.kubeconfig(&server, &others, &holder, now)?))
 }
 
-/// API endpoints of other members, by their names: voters first, since they answer themselves.
+/// Returns the names and API URLs of other members. Voters come first, because they serve requests without forwarding.
 fn others(context: &Context) -> Vec<(String, String)> {
     let mut members = ping::members(context);
     members.retain(|member| member.id != context.id());
@@ -50,13 +51,13 @@ fn others(context: &Context) -> Vec<(String, String)> {
     members.into_iter().filter_map(server).take(OTHERS).collect()
 }
 
-/// This node's API endpoint.
+/// Returns this node's API URL.
 fn here(context: &Context) -> String {
     let address = context.config.api_addresses().first().map(ToString::to_string).unwrap_or_default();
     format!("https://{address}")
 }
 
-/// Where the dashboard is, with a token behind `#`: browsers send no server what is there.
+/// Returns the dashboard URL. The token is in the fragment, which browsers do not send to the server.
 pub(super) async fn dashboard(context: &Context, server: Option<String>, ttl_seconds: i64) -> Result<Value> {
     voter(context).await?;
     let token = sign_in::token(context, ttl_seconds).await?;
@@ -64,33 +65,33 @@ pub(super) async fn dashboard(context: &Context, server: Option<String>, ttl_sec
     Ok(json!(format!("{}/ui/#token={token}", server.trim_end_matches('/'))))
 }
 
-/// Ends all certificates of a user.
+/// Revokes all client certificates of a user.
 pub(super) async fn revoke_user(context: &Context, user: &str) -> Result<Value> {
     voter(context).await?;
     revocation::user(context, user).await.map_err(|error| anyhow!(error))?;
     Ok(Value::Null)
 }
 
-/// Ends one; tells whose it was.
+/// Revokes one certificate and returns its user name.
 pub(super) async fn revoke_certificate(context: &Context, der: &[u8]) -> Result<Value> {
     voter(context).await?;
     Ok(json!(revocation::certificate(context, der).await.map_err(|error| anyhow!(error))?))
 }
 
-/// Puts new authorities beside the old.
+/// Starts a rotation by adding new CAs next to the old ones.
 pub(super) async fn begin(context: &Context) -> Result<Value> {
     voter(context).await?;
     rotation::begin(context).await?;
     Ok(Value::Null)
 }
 
-/// Why the old authorities are still needed.
+/// Returns what still depends on the old CAs.
 pub(super) async fn needs(context: &Context) -> Result<Value> {
     voter(context).await?;
     Ok(json!(rotation::needs(context).await.map_err(|error| anyhow!(error))?))
 }
 
-/// Drops the old authorities.
+/// Finishes a rotation by removing the old CAs.
 pub(super) async fn finish(context: &Context, force: bool) -> Result<Value> {
     voter(context).await?;
     rotation::finish(context, force).await?;

@@ -1,7 +1,7 @@
-//! Clusters of containers, as `docker compose up` makes them: found by the project's label and reached through `docker` and
-//! this machine's `/proc`, so the engine must be this machine's. Main type: [`Compose`].
+//! Fault injection for clusters started with `docker compose up`.
 //!
-//! A container may be broken if it carries the label `mesh.chaos=allowed`; others only if asked for twice.
+//! Containers are found by the project label and accessed through `docker` and `/proc`, so the engine must run on this
+//! machine. Containers without the label `mesh.chaos=allowed` require `--yes-break-it`.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -12,47 +12,46 @@ use serde_json::Value;
 
 use super::place::{Place, root};
 
-/// Where faults of projects are kept; a reboot ends both.
+/// Where each project's active faults are stored. A reboot clears both the faults and this directory.
 const RUN: &str = "/run/mesh-chaos";
 
-/// The label of containers that are there to be broken.
+/// The label that opts a container in to fault injection.
 const CONSENT: (&str, &str) = ("mesh.chaos", "allowed");
 
-/// Where a node in a container keeps its data: `mesh`'s default.
+/// The data directory inside a container, which is the default of `mesh`.
 const DATA_DIR: &str = "var/lib/mesh";
 
-/// Where a node in a container reads its hooks (`chaosHooks`).
+/// The hooks file inside a container (`chaosHooks`).
 const HOOKS: &str = "run/mesh/chaos-hooks.json";
 
-/// A project of containers.
+/// A Docker Compose project.
 pub(crate) struct Compose {
-    /// Its name.
+    /// The project name.
     pub(crate) project: String,
 }
 
-/// One container.
 struct Container {
     id: String,
     name: String,
-    /// 0 while it does not run.
+    /// 0 if the container is not running.
     pid: i64,
     address: IpAddr,
     consents: bool,
 }
 
 impl Compose {
-    /// The project of this name, which must have containers that may be broken.
+    /// Opens the project. Fails if a container has not opted in, unless `yes_break_it` is set.
     pub(super) fn open(project: &str, yes_break_it: bool) -> Result<Self> {
         root()?;
         let compose = Self { project: project.to_owned() };
         let containers = compose.containers()?;
-        ensure!(!containers.is_empty(), "there is no compose project {project:?}: `docker compose up` makes one");
+        ensure!(!containers.is_empty(), "Compose project {project:?} not found: start it with `docker compose up`");
         let unwilling: Vec<_> = containers.iter().filter(|one| !one.consents).map(|one| one.name.as_str()).collect();
         let (label, value) = CONSENT;
         ensure!(
             yes_break_it || unwilling.is_empty(),
-            "{} of {project:?} carry no label {label}={value}, so they may be somebody's real nodes: add the label, or say \
-             --yes-break-it",
+            "containers {} of {project:?} lack the label {label}={value} and may be production nodes: add the \
+             label, or pass --yes-break-it",
             unwilling.join(", ")
         );
         Ok(compose)
@@ -77,7 +76,7 @@ impl Compose {
 
     fn container(&self, node: &str) -> Result<Container> {
         let found = self.containers()?.into_iter().find(|one| one.name == node);
-        found.with_context(|| format!("the compose project {:?} has no service {node:?}", self.project))
+        found.with_context(|| format!("Compose project {:?} has no service {node:?}", self.project))
     }
 
     pub(super) fn places(&self) -> Result<Vec<Place>> {
@@ -88,7 +87,7 @@ impl Compose {
         Ok(self.container(node)?.place())
     }
 
-    /// Its data directory, as this machine sees it.
+    /// Returns the host path of the node's data directory.
     pub(super) fn data_dir(&self, node: &str) -> Result<PathBuf> {
         Ok(self.container(node)?.root().join(DATA_DIR))
     }
@@ -107,7 +106,7 @@ impl Compose {
 }
 
 impl Container {
-    /// Its files, as this machine sees them.
+    /// Returns the host path of the container's root file system.
     fn root(&self) -> PathBuf {
         PathBuf::from(format!("/proc/{}/root", self.pid))
     }
@@ -122,22 +121,22 @@ impl Container {
     }
 }
 
-/// What `docker inspect` tells of one.
+/// Parses one element of the output of `docker inspect`.
 fn container(told: &Value) -> Result<Container> {
     let labels = &told["Config"]["Labels"];
-    let name = labels["com.docker.compose.service"].as_str().context("a container of compose has a service")?;
+    let name = labels["com.docker.compose.service"].as_str().context("container has no Compose service label")?;
     let networks = told["NetworkSettings"]["Networks"].as_object();
-    // While it does not run only the address it was promised is known.
+    // A stopped container only has its configured static address.
     let addresses = networks.into_iter().flat_map(|networks| networks.values()).flat_map(|network| {
         [network["IPAddress"].as_str(), network["IPAMConfig"]["IPv4Address"].as_str()].into_iter().flatten()
     });
     let address = addresses.filter_map(|text| text.parse().ok()).next();
     let (label, value) = CONSENT;
     Ok(Container {
-        id: told["Id"].as_str().context("a container has an id")?.to_owned(),
+        id: told["Id"].as_str().context("container has no ID")?.to_owned(),
         name: name.to_owned(),
         pid: told["State"]["Pid"].as_i64().unwrap_or(0),
-        address: address.with_context(|| format!("{name} has no address: give it one with ipv4_address"))?,
+        address: address.with_context(|| format!("{name} has no IP address: set ipv4_address in the Compose file"))?,
         consents: labels[label] == value,
     })
 }
@@ -168,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_is_read_running_or_not_and_only_its_label_consents() {
+    fn parses_running_and_stopped_containers_and_opt_in_label() {
         assert_eq!(check(7, "10.0.0.2", "10.0.0.3", "allowed"), Some((7, "10.0.0.2".into(), true)));
         assert_eq!(check(0, "", "10.0.0.3", "yes"), Some((0, "10.0.0.3".into(), false)));
         assert_eq!(check(0, "", "", "allowed"), None);

@@ -1,4 +1,4 @@
-//! The command line of `mesh chaos`. Main type: [`ChaosCommand`].
+//! The command line of `mesh chaos`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,81 +10,81 @@ use super::{Cut, Kind, Way};
 use crate::dev::Part;
 use crate::text::Output;
 
-/// Longest `--for` and longest disk delay, in seconds: a fault of a day is a broken cluster.
+/// Maximum for `--for` and other durations, in seconds: one day.
 const PERIOD_LIMIT: u64 = 86_400;
 
-/// Farthest that a clock may be off, in hours: two years, longer than a certificate lasts.
+/// Maximum clock skew in hours: two years, which exceeds a certificate's lifetime.
 const CLOCK_LIMIT: u64 = 2 * 8760;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ChaosCommand {
     #[command(flatten)]
     Fault(FaultCommand),
-    /// Undo faults
+    /// Revert active faults
     Heal {
-        /// Of this node only [default: all]
+        /// Revert only this node's faults [default: all nodes]
         node: Option<String>,
         #[command(flatten)]
         cluster: Cluster,
     },
-    /// Show which faults are on
+    /// List active faults
     Status {
         #[command(flatten)]
         cluster: Cluster,
     },
-    /// Break nodes at random, one after the other, and report; fails where the cluster does not get well again
+    /// Inject random faults one at a time and print a report. Exits with 1 if the cluster does not recover
     Run {
-        /// How long
+        /// How many minutes to run
         #[arg(long, default_value_t = 5)]
         minutes: u64,
-        /// Same seed, same faults [default: a random one, which is printed]
+        /// Random seed; the same seed injects the same faults [default: random, and printed]
         #[arg(long)]
         seed: Option<u64>,
         #[command(flatten)]
         cluster: Cluster,
     },
-    /// Hold a node's packets back; started by `delay` and `bandwidth`
+    /// Delay and rate-limit a node's packets. Started by `delay` and `bandwidth`
     #[command(hide = true)]
     Forward {
-        /// The node's network namespace
+        /// Path of the node's network namespace
         namespace: PathBuf,
-        /// The file that lists its links
+        /// File that lists the node's shaped links
         links: PathBuf,
     },
 }
 
-/// What breaks.
+/// The subcommands that inject a fault.
 #[derive(Debug, Subcommand)]
 pub(crate) enum FaultCommand {
-    /// Cut a node's power: no process is left
+    /// Kill all of a node's processes, as in a power failure
     Kill {
-        /// End this program only
+        /// Kill only this process
         #[arg(long, value_enum)]
         only: Option<Part>,
         #[command(flatten)]
         at: Where,
     },
-    /// Stop a node's control process (SIGSTOP): it answers nobody and closes nothing
+    /// Freeze a node's control process with SIGSTOP. Its connections stay open, but it does not respond
     Pause {
-        /// Stop this program
+        /// The process to freeze
         #[arg(long, value_enum, default_value = "mesh", conflicts_with = "all")]
         only: Part,
-        /// Stop every process of the node, its pods' too: a machine that hangs
+        /// Freeze every process on the node, including its pods, as if the machine hung
         #[arg(long)]
         all: bool,
         #[command(flatten)]
         at: Where,
     },
-    /// Cut a node off from other nodes; whoever runs the cluster still reaches it
+    /// Drop all traffic between a node and other nodes. The host can still reach the node
     Partition {
         #[command(flatten)]
         cut: CutFlags,
         #[command(flatten)]
         at: Where,
     },
-    /// Lose some of the packets between a node and others
+    /// Drop a share of the packets between a node and other nodes
     Loss {
-        /// How many of a hundred, each way
+        /// Percentage of packets to drop in each direction
         #[arg(long, default_value = "5", value_parser = per_mille)]
         percent: u16,
         #[command(flatten)]
@@ -92,19 +92,19 @@ pub(crate) enum FaultCommand {
         #[command(flatten)]
         at: Where,
     },
-    /// Delay the packets between a node and others
+    /// Delay the packets between a node and other nodes
     Delay {
-        /// The delay in each direction; the round trip grows by twice as much
-        #[arg(long, value_name = "PERIOD", default_value = "50ms", value_parser = period)]
+        /// Delay in each direction. The round-trip time grows by twice this value
+        #[arg(long, value_name = "DURATION", default_value = "50ms", value_parser = period)]
         by: Duration,
         #[command(flatten)]
         cut: CutFlags,
         #[command(flatten)]
         at: Where,
     },
-    /// Limit the bandwidth between a node and others
+    /// Limit the bandwidth between a node and other nodes
     Bandwidth {
-        /// The rate in each direction, per pair of nodes: 500kbit, 10mbit
+        /// Rate in each direction for each pair of nodes, such as 500kbit or 10mbit
         #[arg(long, default_value = "1mbit", value_parser = rate)]
         rate: u64,
         #[command(flatten)]
@@ -112,74 +112,74 @@ pub(crate) enum FaultCommand {
         #[command(flatten)]
         at: Where,
     },
-    /// Give a node of `mesh dev` another IP address, as a DHCP server would; healing gives the old one back
+    /// Change the IP address of a `mesh dev` node, as a DHCP server might. Healing restores the old address
     Readdress {
         #[command(flatten)]
         at: Where,
     },
-    /// Make each sync of a node's log take longer
+    /// Slow down every sync of a node's Raft log
     SlowDisk {
-        /// How much: 200ms, 10s
+        /// Delay added to each sync, such as 200ms or 10s
         #[arg(long, default_value = "500ms", value_parser = period)]
         delay: Duration,
         #[command(flatten)]
         at: Where,
     },
-    /// Set the clock of a node's control process off, until it is healed or restarts
+    /// Skew the clock of a node's control process until it is healed or restarted
     Clock {
-        /// How far ahead; behind where negative: 10m, -10m, 8760h
-        #[arg(long, value_name = "PERIOD", default_value = "10m", value_parser = shift, allow_hyphen_values = true)]
+        /// Clock offset, such as 10m or 8760h. A negative value, such as -10m, sets the clock back
+        #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = shift, allow_hyphen_values = true)]
         by: i64,
         #[command(flatten)]
         at: Where,
     },
 }
 
-/// Which node, and for how long.
+/// Selects the node and the duration of a fault.
 #[derive(Debug, Args)]
 pub(crate) struct Where {
-    /// As `mesh dev status` shows it; its service's name in a compose project
+    /// Node name from `mesh dev status`, or service name in a Compose project
     pub(crate) node: String,
-    /// Undo it after so long, or at Ctrl-C: 30s, 5m [default: leave it on until `mesh chaos heal`]
-    #[arg(long = "for", value_name = "PERIOD", value_parser = period)]
+    /// Revert the fault after this duration, such as 30s or 5m, or on Ctrl-C [default: keep it until `mesh chaos heal`]
+    #[arg(long = "for", value_name = "DURATION", value_parser = period)]
     pub(crate) period: Option<Duration>,
     #[command(flatten)]
     pub(crate) cluster: Cluster,
 }
 
-/// Which cluster.
+/// Selects the cluster.
 #[derive(Debug, Args)]
 pub(crate) struct Cluster {
-    /// A cluster of `mesh dev`
+    /// Name of the `mesh dev` cluster
     #[arg(long, default_value = "dev")]
     pub(crate) name: String,
-    /// A cluster of containers instead: the project of `docker compose`
+    /// Target this Docker Compose project instead of a `mesh dev` cluster
     #[arg(long, value_name = "PROJECT", conflicts_with = "name")]
     pub(crate) compose: Option<String>,
-    /// Break containers that are not labelled for it (mesh.chaos=allowed)
+    /// Allow faults in containers that lack the label mesh.chaos=allowed
     #[arg(long)]
     pub(crate) yes_break_it: bool,
-    /// How to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     pub(crate) output: Output,
 }
 
-/// Which packets.
+/// Selects the traffic that a network fault affects.
 #[derive(Debug, Args)]
 pub(crate) struct CutFlags {
-    /// Only those between it and these nodes [default: all others]
+    /// Affect only traffic to and from these nodes [default: all other nodes]
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     from: Vec<String>,
-    /// Only those that come in, or those that go out
+    /// Affect only one direction
     #[arg(long, value_enum)]
     one_way: Option<OneWay>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum OneWay {
-    /// What it would receive
+    /// Packets that the node receives
     In,
-    /// What it sends
+    /// Packets that the node sends
     Out,
 }
 
@@ -195,7 +195,7 @@ impl From<CutFlags> for Cut {
 }
 
 impl FaultCommand {
-    /// The fault that it makes, and where.
+    /// Returns the fault to inject and its target.
     pub(crate) fn fault(self) -> (Kind, Where) {
         match self {
             Self::Kill { only, at } => (Kind::Kill { only }, at),
@@ -217,36 +217,36 @@ impl FaultCommand {
     }
 }
 
-/// A part of a hundred, in thousandths.
+/// Parses a percentage into thousandths.
 fn per_mille(text: &str) -> Result<u16> {
-    let wrong = || anyhow!("give 0.1 to 100");
+    let wrong = || anyhow!("expected a percentage from 0.1 to 100");
     let percent: f64 = text.trim_end_matches('%').parse().map_err(|_| wrong())?;
     ensure!((0.1..=100.0).contains(&percent), wrong());
-    // 1 to 1000, as was just checked.
+    // The range check above limits this to 1..=1000.
     Ok((percent * 10.0).round() as u16)
 }
 
-/// A number with the unit kbit, mbit or gbit, in bits per second.
+/// Parses a number with the unit kbit, mbit or gbit into bits per second.
 fn rate(text: &str) -> Result<u64> {
     let units = [("kbit", 1_000), ("mbit", 1_000_000), ("gbit", 1_000_000_000)];
     let text = text.to_ascii_lowercase();
     let bits =
         units.iter().find_map(|(unit, factor)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(*factor));
-    bits.filter(|bits| *bits > 0).ok_or_else(|| anyhow!("give a rate such as 500kbit, 10mbit or 1gbit"))
+    bits.filter(|bits| *bits > 0).ok_or_else(|| anyhow!("expected a rate such as 500kbit, 10mbit or 1gbit"))
 }
 
-/// A number with the unit ms, s, m or h.
+/// Parses a number with the unit ms, s, m or h.
 pub(crate) fn period(text: &str) -> Result<Duration> {
     let known = millis(text).filter(|millis| (1..=PERIOD_LIMIT * 1000).contains(millis)).map(Duration::from_millis);
-    known.ok_or_else(|| anyhow!("give a period such as 200ms, 30s or 5m; {PERIOD_LIMIT}s at most"))
+    known.ok_or_else(|| anyhow!("expected a duration such as 200ms, 30s or 5m, up to {PERIOD_LIMIT}s"))
 }
 
-/// A number with a unit and perhaps a sign, in milliseconds.
+/// Parses a signed duration into milliseconds.
 fn shift(text: &str) -> Result<i64> {
     let (sign, far) = text.strip_prefix('-').map_or((1, text.strip_prefix('+').unwrap_or(text)), |far| (-1, far));
     let known = millis(far).filter(|millis| (1..=CLOCK_LIMIT * 3_600_000).contains(millis));
     let known = known.and_then(|millis| i64::try_from(millis).ok()).map(|millis| sign * millis);
-    known.ok_or_else(|| anyhow!("give how far ahead, such as 10m, or -10m for behind; {CLOCK_LIMIT}h at most"))
+    known.ok_or_else(|| anyhow!("expected an offset such as 10m or -10m, up to {CLOCK_LIMIT}h"))
 }
 
 fn millis(text: &str) -> Option<u64> {
@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn periods_and_parts_are_read_and_nonsense_is_refused() {
+    fn parses_durations_and_percentages_and_rejects_invalid_input() {
         let millis = |text| period(text).ok().map(|period| period.as_millis());
         assert_eq!(
             [millis("200ms"), millis("30s"), millis("5m"), millis("24h")].map(Option::unwrap_or_default),

@@ -1,5 +1,7 @@
-//! What a node is asked to do to itself, because nothing outside of it can. Main type: [`Hooks`], a file that the node looks at if it
-//! was started with `--chaos-hooks FILE`, which only `mesh dev` and the compose file do.
+//! Faults that a node must inject into itself, because they cannot be applied from outside.
+//!
+//! A node reads the [`Hooks`] file only if it was started with `--chaos-hooks FILE`, which only `mesh dev` and the
+//! Compose file do.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -10,29 +12,29 @@ use serde::Serialize;
 
 use super::{Fault, Kind};
 
-/// What a node does to itself. The reader is `actors/src/chaos.rs`.
+/// The contents of a node's hooks file. The `actors` crate reads it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Hooks {
-    /// How much longer each sync of the log takes, in milliseconds.
+    /// The delay added to each sync of the Raft log, in milliseconds.
     disk_delay_millis: u64,
-    /// How far off its clock is.
+    /// The clock skew.
     #[serde(skip_serializing_if = "Option::is_none")]
     clock: Option<ClockShift>,
 }
 
-/// A clock that is off.
+/// A clock skew.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ClockShift {
-    /// Ahead of the machine's, in milliseconds; behind where negative.
+    /// The offset from the host's clock in milliseconds. Negative means behind.
     ahead_millis: i64,
-    /// Since when, in Unix seconds: a process that starts later goes by the machine's.
+    /// When the skew was injected, in Unix seconds. A process that starts later ignores it.
     since: i64,
 }
 
 impl Hooks {
-    /// What these faults mean for a node.
+    /// Returns the hooks that these faults require on a node.
     pub(super) fn of(node: &str, faults: &[Fault]) -> Self {
         let mut hooks = Self::default();
         for fault in faults.iter().filter(|fault| fault.node == node) {
@@ -45,12 +47,12 @@ impl Hooks {
         hooks
     }
 
-    /// Puts them in force; no file where there is nothing to do.
+    /// Writes the hooks file, or removes it if there are no hooks.
     pub(super) fn write(&self, path: &Path) -> Result<()> {
         let done = if *self == Self::default() {
             fs::remove_file(path)
         } else {
-            // Whole or not at all: a node reads it at any time.
+            // Replace the file atomically, because the node may read it at any time.
             let new = path.with_extension("new");
             let folder = path.parent().map_or(Ok(()), fs::create_dir_all);
             folder.and_then(|()| fs::write(&new, serde_json::to_vec(self)?)).and_then(|()| fs::rename(&new, path))
@@ -74,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_told_of_its_own_faults_only() {
+    fn hooks_contain_only_the_nodes_own_faults() {
         let (disk, clock) = (Kind::SlowDisk { delay_millis: 20 }, Kind::Clock { ahead_millis: -600_000 });
         check(
             &[("b", disk.clone()), ("b", clock.clone()), ("a", Kind::Kill { only: None })],

@@ -1,4 +1,4 @@
-//! What is on, in a file beside the cluster. Main type: [`Kept`]; who holds it holds the file's lock.
+//! The file that records a cluster's active faults.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -8,15 +8,15 @@ use anyhow::{Context, Result};
 
 use super::Fault;
 
-/// The faults of one cluster; nobody else changes them meanwhile.
+/// The active faults of one cluster. Holds an exclusive lock on the file until dropped.
 pub(super) struct Kept {
-    /// What is on.
+    /// The active faults.
     pub(super) faults: Vec<Fault>,
     file: File,
 }
 
 impl Kept {
-    /// Waits for its turn and reads.
+    /// Waits for the lock, then reads the file.
     pub(super) fn open(folder: &Path) -> Result<Self> {
         fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
         let path = folder.join("chaos.json");
@@ -31,7 +31,7 @@ impl Kept {
         read().with_context(|| path.display().to_string())
     }
 
-    /// Writes.
+    /// Writes the faults back to the file.
     pub(super) fn save(&mut self) -> Result<()> {
         let text = serde_json::to_vec_pretty(&self.faults)?;
         self.file.seek(SeekFrom::Start(0))?;

@@ -1,7 +1,7 @@
-//! Slow and thin links: which of a node's outgoing packets are delayed or rate-limited.
+//! Delay and bandwidth faults: decides which of a node's outgoing packets are delayed or rate-limited.
 //!
-//! Not every kernel has netem, and a qdisc would also slow down the machine that runs the cluster. So an nftables egress hook
-//! (Linux 5.16) diverts the packets for the affected peers to a TAP device, where [`super::forwarder`] holds them back.
+//! Not every kernel has netem, and a qdisc would also slow down traffic to the host. Instead, an nftables egress hook
+//! (Linux 5.16) diverts packets for the affected peers to a TAP device, where [`super::forwarder`] holds them back.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};

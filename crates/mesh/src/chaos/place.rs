@@ -1,25 +1,25 @@
-//! A node as faults see it, whatever it runs in. Main type: [`Place`].
+//! Describes a node for fault injection, whether it runs under `mesh dev` or in a container.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 
-/// A node, as faults see it.
+/// The information needed to inject faults into a node.
 #[derive(Clone, Debug)]
 pub(crate) struct Place {
-    /// Its name.
+    /// The node's name.
     pub(crate) name: String,
-    /// Its address towards the others.
+    /// The IP address that other nodes use to reach it.
     pub(super) address: IpAddr,
-    /// Its network namespace; not there while the node is off.
+    /// The path of its network namespace. The path does not exist while the node is powered off.
     pub(super) namespace: PathBuf,
-    /// Where it reads [`super::Hooks`].
+    /// The path from which it reads [`super::Hooks`].
     pub(super) hooks: PathBuf,
 }
 
-/// Checks that commands of this family may break a cluster at all.
+/// Fails unless this process runs as root.
 pub(super) fn root() -> Result<()> {
-    ensure!(nix::unistd::geteuid().is_root(), "faults are made in the nodes' network namespaces: run this as root");
+    ensure!(nix::unistd::geteuid().is_root(), "fault injection changes the nodes' network namespaces: run this command as root");
     Ok(())
 }

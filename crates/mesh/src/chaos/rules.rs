@@ -1,7 +1,7 @@
-//! The packet filter of a node whose network is broken. Main type: [`Rule`].
+//! Partition and loss faults, implemented as nftables rules.
 //!
-//! Everything is dropped where it arrives: what a node does not get out, its peers do not take in. A drop on the way out would tell
-//! the sender (`EPERM`), which no broken network does. Loss is `numgen random`, since not every kernel has netem.
+//! Packets are always dropped at the receiver. Dropping them at the sender would return `EPERM`, which a real network
+//! failure never does. Loss uses `numgen random`, because not every kernel has netem.
 
 use std::fmt::Write;
 use std::io::Write as _;
@@ -13,22 +13,22 @@ use anyhow::{Context, Result, bail};
 use super::place::Place;
 use super::{Cut, Fault, Kind, Way};
 
-/// Everything, in [`Rule::per_mille`].
+/// The value of [`Rule::per_mille`] that drops every packet.
 const ALL: u16 = 1000;
 
-/// Before connection tracking and everything else sees a packet (-400 and later).
+/// The hook priority. Runs before connection tracking and all other hooks, which start at -400.
 const PRIORITY: i32 = -450;
 
-/// Packets that a node does not take in.
+/// Drops incoming packets from one peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Rule {
-    /// From whom.
+    /// The sender's address.
     from: IpAddr,
-    /// How many of a thousand.
+    /// The share of packets to drop, in thousandths.
     per_mille: u16,
 }
 
-/// What this node does not take in under these faults.
+/// Returns the rules that these faults require on a node.
 pub(super) fn of(place: &Place, places: &[Place], faults: &[Fault]) -> Vec<Rule> {
     let mut rules = Vec::new();
     for fault in faults {
@@ -45,7 +45,7 @@ pub(super) fn of(place: &Place, places: &[Place], faults: &[Fault]) -> Vec<Rule>
     rules
 }
 
-/// Whether a fault concerns packets from one node to another.
+/// Returns whether a fault affects packets from one node to another.
 pub(super) fn affects(fault: &Fault, cut: &Cut, from: &str, to: &str) -> bool {
     let named = |other: &str| cut.from.is_empty() || cut.from.iter().any(|name| name == other);
     let inward = to == fault.node && named(from) && cut.way != Way::Out;
@@ -53,7 +53,7 @@ pub(super) fn affects(fault: &Fault, cut: &Cut, from: &str, to: &str) -> bool {
     inward || outward
 }
 
-/// The table as `nft -f` reads it; it replaces the one before.
+/// Renders input for `nft -f` that replaces the previous table.
 fn text(rules: &[Rule]) -> String {
     let mut text = "table inet mesh-chaos {}\ndelete table inet mesh-chaos\n".to_owned();
     if rules.is_empty() {
@@ -69,7 +69,7 @@ fn text(rules: &[Rule]) -> String {
     text
 }
 
-/// Puts the rules in force.
+/// Applies the rules in the node's network namespace.
 pub(super) fn install(place: &Place, rules: &[Rule]) -> Result<()> {
     nft(place, &text(rules))
 }
@@ -84,10 +84,10 @@ pub(super) fn nft(place: &Place, commands: &str) -> Result<()> {
         .stderr(Stdio::piped())
         .spawn()
         .context("cannot run nsenter and nft: apt-get install -y util-linux nftables")?;
-    child.stdin.take().context("it has an input")?.write_all(commands.as_bytes())?;
+    child.stdin.take().context("stdin is piped")?.write_all(commands.as_bytes())?;
     let output = child.wait_with_output()?;
     if !output.status.success() {
-        bail!("nft refused on {}: {}", place.name, String::from_utf8_lossy(&output.stderr).trim());
+        bail!("nft failed on {}: {}", place.name, String::from_utf8_lossy(&output.stderr).trim());
     }
     Ok(())
 }
@@ -111,7 +111,7 @@ mod tests {
         Fault { node: format!("node-{node}"), kind, since: 0, until: None }
     }
 
-    /// Which packets are lost, as (from, to, of a thousand).
+    /// Checks which packets are dropped, as (sender, receiver, thousandths).
     fn check(faults: &[Fault], expect: &[(u8, u8, u16)]) {
         let places = [place(1), place(2), place(3)];
         let mut lost = Vec::new();
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn each_cut_loses_its_packets_and_no_others() {
+    fn each_fault_drops_only_the_selected_traffic() {
         check(&[], &[]);
         check(&[fault(1, &[], Way::Both, ALL)], &[(1, 2, ALL), (1, 3, ALL), (2, 1, ALL), (3, 1, ALL)]);
         check(&[fault(1, &[], Way::In, ALL)], &[(2, 1, ALL), (3, 1, ALL)]);
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_replaces_the_one_before_and_goes_with_the_last_rule() {
+    fn table_is_replaced_and_removed_with_the_last_rule() {
         assert_eq!(text(&[]), "table inet mesh-chaos {}\ndelete table inet mesh-chaos\n");
         let rules = [
             Rule { from: [10, 0, 0, 2].into(), per_mille: ALL },

@@ -1,6 +1,7 @@
-//! Random faults, one after the other, and what the cluster did meanwhile. Main type: [`Report`].
+//! `mesh chaos run`: injects random faults and reports how the cluster behaved.
 //!
-//! One fault at a time, so a cluster of three voters or more must go on through each of them, and must be well again after it.
+//! Only one fault is active at a time, so a cluster with three or more voters must stay available during each fault and
+//! recover after it.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +19,7 @@ use crate::dev::Part;
 use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::Output;
 
-/// Ends when somebody wants this command to.
+/// Returns a future that completes on SIGINT or SIGTERM.
 pub(crate) fn interruption() -> Result<impl Future<Output = ()>> {
     let (mut interrupted, mut terminated) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     Ok(async move {
@@ -29,62 +30,62 @@ pub(crate) fn interruption() -> Result<impl Future<Output = ()>> {
     })
 }
 
-/// How long a fault lasts, in seconds: from a blip to long past every limit after which a node counts as dead.
+/// The range of fault durations in seconds: from a short glitch to well beyond every failure detection timeout.
 const FAULT_SECONDS: std::ops::RangeInclusive<u64> = 3..=40;
 
-/// How far clocks are set off, in milliseconds: past every leeway, and within what certificates are dated back.
+/// The clock skew in milliseconds. It exceeds every allowed skew but stays within the backdating of certificates.
 const CLOCK_SHIFT_MILLIS: i64 = 600_000;
 
-/// Between two looks at the nodes.
+/// How often the nodes' health is polled.
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
 
-/// How long a healed cluster may take until every node is well, on a busy machine.
+/// How long a healed cluster may take to become healthy on a busy machine.
 const WELL_LIMIT: Duration = Duration::from_secs(120);
 
-/// What was done, and what became of the cluster.
+/// The faults of a run and their effects.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Report {
-    /// Same seed, same faults.
+    /// The random seed, which reproduces the same faults.
     seed: u64,
-    /// Each fault in turn.
+    /// The faults in the order they were injected.
     faults: Vec<Episode>,
-    /// Whether every node was well after each.
+    /// Whether every node recovered after each fault.
     survived: bool,
 }
 
-/// One fault.
+/// One fault and its effects.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Episode {
-    /// Seconds since the run began.
+    /// Seconds from the start of the run until the fault was injected.
     at: f32,
-    /// Which node.
+    /// The affected node.
     node: String,
-    /// What it had.
+    /// A description of the fault.
     fault: String,
-    /// For so long, in seconds.
+    /// How long the fault lasted, in seconds.
     lasted: f32,
-    /// Most of the other nodes that did not work at one look, with the last reason.
+    /// The highest number of other nodes that were unhealthy in one poll.
     others_ill: usize,
-    /// Why, of the last one seen.
+    /// The most recent reason why another node was unhealthy.
     #[serde(skip_serializing_if = "Option::is_none")]
     why: Option<String>,
-    /// Looks at the others, and those at which all of them worked.
+    /// How many times the other nodes were polled.
     looks: u32,
-    /// See above.
+    /// How many polls found all other nodes working.
     well_looks: u32,
-    /// Seconds from healing until every node was well; absent where that never was.
+    /// Seconds from healing until every node was healthy, or `None` if the cluster did not recover.
     well_after: Option<f32>,
 }
 
-/// Breaks and mends until the time is over or somebody interrupts; everything is healed in the end.
+/// Injects and heals faults until the time is up or the user interrupts. Heals all faults before returning.
 pub(crate) async fn run(chaos: &Chaos, period: Duration, seed: u64, output: Output) -> Result<()> {
     let names: Vec<String> = chaos.target().places()?.into_iter().map(|place| place.name).collect();
-    ensure!(names.len() > 1, "{} has one node: a run needs others to see what a fault does", chaos.target());
+    ensure!(names.len() > 1, "{} has only one node; a run needs at least two", chaos.target());
     ensure!(
         well(chaos, &names, WELL_LIMIT).await.is_some(),
-        "{} is not well to begin with: `mesh status` tells why",
+        "{} is unhealthy before any fault was injected: run `mesh status` for details",
         chaos.target()
     );
     let mut report = Report { seed, faults: Vec::new(), survived: true };
@@ -116,7 +117,7 @@ async fn storm(chaos: &Chaos, names: &[String], period: Duration, report: &mut R
     Ok(())
 }
 
-/// A fault by the dice: as many draws each time, so that a seed is a sequence of faults.
+/// Picks a random fault. The same seed yields the same sequence of faults.
 fn draw(dice: &mut StdRng, names: &[String], can_readdress: bool) -> (String, Kind, u64) {
     let node = names.choose(dice).cloned().unwrap_or_default();
     let other = names.iter().filter(|name| **name != node).collect::<Vec<_>>().choose(dice).map(|name| (*name).clone());
@@ -158,7 +159,7 @@ async fn suffer(chaos: &Chaos, names: &[String], fault: Fault, lasts: Duration, 
     Ok(Episode { at, node: fault.node, fault: fault_words, lasted, others_ill, why, looks, well_looks, well_after })
 }
 
-/// The nodes that do not work, each with its reason.
+/// Returns each unhealthy node with the reason.
 async fn ill(chaos: &Chaos, names: &[String]) -> Vec<String> {
     let mut ill = Vec::new();
     for name in names {
@@ -169,7 +170,7 @@ async fn ill(chaos: &Chaos, names: &[String]) -> Vec<String> {
     ill
 }
 
-/// How long it took until every node was well.
+/// Waits until every node is healthy and returns how long that took.
 async fn well(chaos: &Chaos, names: &[String], limit: Duration) -> Option<Duration> {
     let began = Instant::now();
     let all_well = async {
@@ -189,10 +190,10 @@ async fn well(chaos: &Chaos, names: &[String], limit: Duration) -> Option<Durati
 
 fn line(episode: &Episode) -> String {
     let Episode { at, node, fault, lasted, looks, well_looks, why, .. } = episode;
-    let after = episode.well_after.map_or("NEVER WELL AGAIN".into(), |seconds| format!("well after {seconds:.1} s"));
+    let after = episode.well_after.map_or("DID NOT RECOVER".into(), |seconds| format!("recovered after {seconds:.1} s"));
     let others = match why {
-        None => "the others worked throughout".into(),
-        Some(why) => format!("all others worked at {well_looks} of {looks} looks ({why})"),
+        None => "other nodes stayed available".into(),
+        Some(why) => format!("other nodes were available in {well_looks} of {looks} polls ({why})"),
     };
     format!("{at:7.1} s  {node}: {fault} for {lasted:.1} s; {others}; {after}")
 }
@@ -202,10 +203,10 @@ fn tell(report: &Report, output: Output) -> Result<()> {
         println!("{}", serde_json::to_string_pretty(&with_both_names(report, fields::CHAOS_RUN)?)?);
     }
     if !report.survived {
-        bail!("the cluster was not well within {WELL_LIMIT:?} of the last fault; again with --seed {}", report.seed);
+        bail!("the cluster did not recover within {WELL_LIMIT:?} of the last fault; reproduce with --seed {}", report.seed);
     }
     if output == Output::Table {
-        println!("survived {} faults with seed {}: every node was well after each", report.faults.len(), report.seed);
+        println!("survived {} faults with seed {}: every node recovered after each fault", report.faults.len(), report.seed);
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Which cluster is broken on purpose, and how its nodes are reached. Main type: [`Target`].
+//! The cluster that faults are injected into, and access to its nodes.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,25 +14,25 @@ use crate::admin::status::Status;
 use crate::admin::{Request, client};
 use crate::dev::{Part, Sandbox, processes};
 
-/// How long a node may take to tell its state.
+/// How long a node may take to return its status.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
-/// A cluster that may be broken.
+/// A cluster that allows fault injection.
 pub(crate) enum Target {
-    /// One of `mesh dev`.
+    /// A `mesh dev` cluster.
     Dev(Sandbox),
-    /// One of containers, see [`super::compose`].
+    /// A Docker Compose project. See [`super::compose`].
     Compose(Compose),
 }
 
-/// How a node is.
+/// A node's health.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Health {
-    /// Ready, and it hears and reaches all others.
+    /// The node is ready and reaches all other nodes.
     Well,
-    /// It works, but not with everybody.
+    /// The node is ready, but its data plane is down or some peers are unreachable.
     Partly(String),
-    /// It does not work.
+    /// The node is down or not ready.
     Ill(String),
 }
 
@@ -40,16 +40,16 @@ impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Dev(sandbox) => write!(f, "the mesh dev cluster {:?}", sandbox.name),
-            Self::Compose(compose) => write!(f, "the compose project {:?}", compose.project),
+            Self::Compose(compose) => write!(f, "the Compose project {:?}", compose.project),
         }
     }
 }
 
 impl Target {
-    /// What `--name`, or `--compose` means.
+    /// Opens the cluster selected by `--name` or `--compose`.
     ///
     /// # Errors
-    /// Where there is no such cluster, or it is none to be broken.
+    /// Fails if the cluster does not exist or has not opted in to fault injection.
     pub(crate) fn choose(name: &str, compose: Option<&str>, yes_break_it: bool) -> Result<Self> {
         match compose {
             Some(project) => Ok(Self::Compose(Compose::open(project, yes_break_it)?)),
@@ -57,7 +57,7 @@ impl Target {
         }
     }
 
-    /// Where its faults are kept.
+    /// Returns the directory that stores the active faults.
     pub(super) fn folder(&self) -> PathBuf {
         match self {
             Self::Dev(sandbox) => sandbox.run(),
@@ -65,7 +65,7 @@ impl Target {
         }
     }
 
-    /// Its nodes.
+    /// Returns the cluster's nodes.
     pub(crate) fn places(&self) -> Result<Vec<Place>> {
         match self {
             Self::Dev(sandbox) => Ok(sandbox
@@ -81,7 +81,7 @@ impl Target {
         }
     }
 
-    /// The full name of a node; for one of `mesh dev` its number will do.
+    /// Returns a node's full name. A `mesh dev` node can also be given by number.
     pub(crate) fn name_of(&self, node: &str) -> Result<String> {
         match self {
             Self::Dev(sandbox) => Ok(sandbox.node(node)?.name()),
@@ -89,7 +89,7 @@ impl Target {
         }
     }
 
-    /// Ends a node, or one program of it.
+    /// Kills a node, or one of its processes.
     pub(super) fn power_off(&self, node: &str, only: Option<Part>) -> Result<()> {
         match (self, only) {
             (Self::Dev(sandbox), Some(part)) => sandbox.node(node)?.kill(part).map(drop),
@@ -99,7 +99,7 @@ impl Target {
         }
     }
 
-    /// Starts what of a node does not run.
+    /// Starts those of a node's processes that are not running.
     pub(super) fn power_on(&self, node: &str) -> Result<()> {
         match self {
             Self::Dev(sandbox) => sandbox.node(node)?.start(None),
@@ -107,7 +107,7 @@ impl Target {
         }
     }
 
-    /// Whether its nodes can be given other addresses.
+    /// Returns whether the nodes' IP addresses can be changed.
     pub(super) fn can_readdress(&self) -> bool {
         matches!(self, Self::Dev(sandbox) if sandbox.nodes().all(|node| node.spare_address().is_ok()))
     }
@@ -117,13 +117,13 @@ impl Target {
         match self {
             Self::Dev(sandbox) => sandbox.node(node)?.readdress(to_spare),
             Self::Compose(_) if to_spare => {
-                bail!("Docker assigns containers' addresses: use readdress with `mesh dev`")
+                bail!("readdress works only with `mesh dev`, because Docker assigns container addresses")
             }
             Self::Compose(_) => Ok(()),
         }
     }
 
-    /// Sends a signal to a program of a node, or to all it runs; returns how many processes got it.
+    /// Sends a signal to one or all of a node's processes. Returns how many were signaled.
     pub(super) fn signal(&self, node: &str, only: Option<Part>, signal: Signal) -> Result<usize> {
         let found = match self {
             Self::Dev(sandbox) => sandbox.node(node)?.processes()?,
@@ -137,7 +137,7 @@ impl Target {
         Ok(chosen.len())
     }
 
-    /// How a node is.
+    /// Returns a node's health.
     pub(crate) async fn health(&self, node: &str) -> Health {
         match self.status(node).await {
             Err(error) => Health::Ill(error.to_string()),
@@ -160,7 +160,7 @@ fn partly(status: &Status) -> Option<String> {
     let deaf: Vec<_> =
         status.members.iter().filter(|member| !member.heard).map(|member| member.name.as_str()).collect();
     if !deaf.is_empty() {
-        return Some(format!("does not hear {}", deaf.join(", ")));
+        return Some(format!("cannot reach {}", deaf.join(", ")));
     }
     match &status.dataplane {
         Some(Down(why)) => Some(format!("its data plane is down: {why}")),

@@ -1,4 +1,4 @@
-//! Rows about agreement: quorum, replication, the other members, clocks, certificates.
+//! Checks of consensus: quorum, replication, member reachability, clocks and certificates.
 
 use super::facts::Facts;
 use super::{Row, State, Verdict, bytes, fail, high, ok, warn};
@@ -6,22 +6,25 @@ use crate::admin::status::Status;
 use crate::text::age;
 use membership::Role;
 
-/// A read that a quorum confirms takes a round trip and a sync, in ms. An election takes about a second.
+/// Thresholds for a linearizable read, in milliseconds. A read takes one round trip and one sync; an election takes
+/// about a second.
 const READ_LIMITS: (u64, u64) = (1_000, 5_000);
 
-/// Entries a follower is behind: a busy cluster writes so many in a second; ten times that is a follower that does not keep up.
+/// Thresholds for replication lag, in entries. A busy cluster writes 5,000 entries per second, so ten times that means
+/// the follower cannot keep up.
 const LAG_LIMITS: (u64, u64) = (5_000, 50_000);
 
-/// Percent of what may be stored: past all of it, creations are refused.
+/// Thresholds for stored data, in percent of the limit. At the limit, creating objects is rejected.
 const STORED_LIMITS: (u64, u64) = (80, 100);
 
-/// Milliseconds between clocks. Agreement uses none; tokens, certificates and people's logs do. kube-apiserver allows tokens a few seconds.
+/// Thresholds for clock skew, in milliseconds. Raft does not use wall clocks, but tokens, certificates and log
+/// timestamps do. kube-apiserver allows a few seconds of skew for tokens.
 const SKEW_LIMITS: (u64, u64) = (1_000, 60_000);
 
-/// Seconds until a certificate ends: a month's notice.
+/// How long before a certificate expires to start warning, in seconds.
 const NOTICE: i64 = 30 * 86_400;
 
-/// In the order of their lines.
+/// The checks, in output order.
 pub(super) const ROWS: &[Row<Facts>] = &[
     Row { name: "ready", judge: |facts| ready(&facts.status) },
     Row { name: "quorum", judge: quorum },
@@ -34,10 +37,10 @@ pub(super) const ROWS: &[Row<Facts>] = &[
     Row { name: "certificates", judge: certificates },
 ];
 
-/// What helps a node that is not ready: where voters are silent, and where all are heard.
-const BRING_VOTERS: &str = "start the voters that are down, or mend the network to them; `mesh status` lists them";
-const BUSY: &str = "all voters are heard, so this ends by itself; where it lasts, a machine or its disk is too slow: see load, and \
-                    the line on disk latency of `mesh check` on each";
+/// The suggested fix for a node that is not ready while some voters are unreachable.
+const BRING_VOTERS: &str = "start the voters that are down, or repair the network to them; `mesh status` lists them";
+const BUSY: &str = "all voters are reachable, so this should resolve by itself; if it persists, check each voter's load and the \
+ disk latency that `mesh check` reports there";
 
 pub(super) fn ready(status: &Status) -> Option<Verdict> {
     match &status.why_not_ready {
@@ -50,11 +53,12 @@ pub(super) fn ready(status: &Status) -> Option<Verdict> {
 }
 
 fn quorum(facts: &Facts) -> Option<Verdict> {
-    let leader = facts.status.leader.as_deref().unwrap_or("nobody");
-    let remedy = "a majority of the voters must run and hear each other: start those that `mesh status` does not hear";
+    let leader = facts.status.leader.as_deref().unwrap_or("no node");
+    let remedy = "a majority of the voters must be running and able to reach each other: start the voters that `mesh \
+     status` shows as unreachable";
     match facts.quorum_read.as_ref()? {
-        Ok(millis) => high(*millis, READ_LIMITS, format!("{leader} leads; a confirmed read took {millis} ms"), remedy),
-        Err(why) => fail(format!("no read was confirmed: {why}"), remedy),
+        Ok(millis) => high(*millis, READ_LIMITS, format!("{leader} is the leader; a linearizable read took {millis} ms"), remedy),
+        Err(why) => fail(format!("linearizable read failed: {why}"), remedy),
     }
 }
 
@@ -62,23 +66,24 @@ pub(super) fn voters(status: &Status) -> Option<Verdict> {
     let voters: Vec<_> = status.members.iter().filter(|member| member.role == Role::Voter).collect();
     let silent: Vec<_> = voters.iter().filter(|voter| !voter.heard).map(|voter| voter.name.as_str()).collect();
     let spare = (voters.len().saturating_sub(1) / 2).saturating_sub(silent.len());
-    let figure = format!("{} of {} heard, {spare} more may fail", voters.len() - silent.len(), voters.len());
+    let figure = format!("{} of {} reachable, can tolerate {spare} more failing", voters.len() - silent.len(), voters.len());
     match (silent.is_empty(), voters.len()) {
         (true, 1) if status.members.len() > 1 => {
-            warn(figure, "with two members the loss of the voter stops writes: add a third")
+            warn(figure, "a two-member cluster has one voter, and writes stop if it fails: add a third member")
         }
         (true, _) => ok(figure),
-        (false, _) => warn(format!("{figure}; silent: {}", silent.join(", ")), bring_back(&silent)),
+        (false, _) => warn(format!("{figure}; unreachable: {}", silent.join(", ")), bring_back(&silent)),
     }
 }
 
-/// What helps where members are not heard.
+/// Returns the suggested fix for unreachable members.
 pub(super) fn bring_back(silent: &[&str]) -> String {
     let (all, first) = (silent.join(", "), silent.first().unwrap_or(&""));
-    format!("start {all} (`mesh up` there), or let UDP 7443 through; one that is gone for good: mesh remove {first}")
+    format!("start {all} with `mesh up`, or open UDP port 7443; to remove a permanently lost node, run `mesh remove \
+     {first}`")
 }
 
-/// By what each member has applied, and on the leader also by what it knows to be on their disks.
+/// Measures lag from each member's applied index. On the leader, also uses the index that each member has persisted.
 fn replication(facts: &Facts) -> Option<Verdict> {
     let here = (facts.status.applied, facts.status.name.as_str());
     let applied = facts.peers.iter().filter_map(|peer| Some((peer.applied?, peer.name.as_str()))).chain([here]);
@@ -86,23 +91,24 @@ fn replication(facts: &Facts) -> Option<Verdict> {
     let kept = facts.status.members.iter().filter_map(|member| Some((member.lag?, member.name.as_str())));
     let (lag, name) = applied.map(|(entry, name)| (newest - entry, name)).chain(kept).max()?;
     let figure = match lag {
-        0 => format!("all that answer have entry {newest}"),
-        _ => format!("{name} is {lag} entries behind, nobody more"),
+        0 => format!("all responding members are at entry {newest}"),
+        _ => format!("largest replication lag: {lag} entries ({name})"),
     };
-    high(lag, LAG_LIMITS, figure, "see whether its disk or the way to it is slow: `mesh check` there, `mesh ping` here")
+    high(lag, LAG_LIMITS, figure, "check for a slow disk or network: run `mesh check` on that node and `mesh ping NODE` on this one")
 }
 
-/// As the voters compared it last, every few minutes.
+/// Reports the latest consistency check, which the voters run every few minutes.
 fn state(facts: &Facts) -> Option<Verdict> {
     let audit = facts.audit.as_ref()?;
     if audit.others.is_empty() {
-        return ok(format!("{} voters hold the same at revision {}", audit.same, audit.revision));
+        return ok(format!("{} voters have identical state at revision {}", audit.same, audit.revision));
     }
     let others = audit.others.join(", ");
     fail(
-        format!("{others} and {} others hold different things at revision {}", audit.same, audit.revision),
+        format!("the state of {others} differs from that of {} other voters at revision {}", audit.same, audit.revision),
         format!(
-            "on {others}, one at a time: stop mesh, rename `raft` in its data directory and start mesh, which copies the state again; then report this as a bug"
+            "on {others}, one node at a time: stop mesh, rename `raft` in the data directory, and start mesh \
+             to copy the state again; then report this as a bug"
         ),
     )
 }
@@ -111,49 +117,54 @@ fn stored(facts: &Facts) -> Option<Verdict> {
     let (stored, limit) = facts.stored?;
     let percent = stored.saturating_mul(100).checked_div(limit)?;
     let remedy =
-        "delete what nobody needs, or raise consensus.state_limit_bytes on every voter: each holds all in memory";
+        "delete unused objects, or raise consensus.stateLimitBytes on every voter (each voter holds all \
+         objects in memory)";
     high(percent, STORED_LIMITS, format!("{} of {}", bytes(stored), bytes(limit)), remedy)
 }
 
 fn members(facts: &Facts) -> Option<Verdict> {
     if facts.peers.is_empty() {
-        return ok("no other member");
+        return ok("no other members");
     }
     let silent: Vec<_> =
         facts.peers.iter().filter(|peer| peer.control.is_err()).map(|peer| peer.name.as_str()).collect();
     let slowest = facts.peers.iter().filter_map(|peer| peer.control.as_ref().ok()).max().copied().unwrap_or(0);
-    let figure = format!("{} of {} answer", facts.peers.len() - silent.len(), facts.peers.len());
+    let figure = format!("{} of {} other members respond", facts.peers.len() - silent.len(), facts.peers.len());
     if silent.is_empty() {
-        return ok(format!("{figure}, the slowest in {:.1} ms", slowest as f64 / 1000.0));
+        return ok(format!("{figure}, slowest in {:.1} ms", slowest as f64 / 1000.0));
     }
-    let remedy = "see whether mesh runs there and UDP 7443 is open both ways; `mesh ping NODE` tells when it is back";
-    fail(format!("{figure}; silent: {}", silent.join(", ")), remedy)
+    let remedy = "check that mesh is running on those nodes and that UDP port 7443 is open in both directions; test with \
+     `mesh ping NODE`";
+    fail(format!("{figure}; unreachable: {}", silent.join(", ")), remedy)
 }
 
 fn clock(facts: &Facts) -> Option<Verdict> {
     let farthest = facts.peers.iter().filter_map(|peer| Some((peer.ahead_millis?, peer)));
     let (ahead, peer) = farthest.max_by_key(|(ahead, _)| ahead.unsigned_abs())?;
-    // Half of the way there and back is not known to be the clock's.
+    // The measured offset is only accurate to half the round-trip time.
     let unsure = peer.control.as_ref().map_or(0, |micros| micros / 2000);
-    let figure = format!("{} is {ahead:+} ms from here, nobody more", peer.name);
+    let figure = format!("{} is {ahead:+} ms from this node, the largest offset", peer.name);
     let remedy =
-        "run a time service (chrony, systemd-timesyncd) on both: tokens and certificates are judged by the clock";
+        "run a time service (chrony or systemd-timesyncd) on both nodes; tokens and certificates depend on \
+         the clock";
     high(ahead.unsigned_abs().saturating_sub(unsure), SKEW_LIMITS, figure, remedy)
 }
 
 fn certificates(facts: &Facts) -> Option<Verdict> {
     let (name, end) = facts.certificates.iter().min_by_key(|(_, end)| *end)?;
     let left = end - facts.now;
-    let figure = format!("{name} ends in {}, the others later", age(left));
+    let figure = format!("{name} is the first to expire, in {}", age(left));
     match left {
-        // Between members dates do not count (ADR 011), so a cluster goes on; clients of the API do look.
+        // Members ignore validity dates between each other (ADR 011), so the cluster keeps running. API clients do
+        // check them.
         ..0 => Some(Verdict {
             state: State::Fail,
-            figure: format!("{name} ended {} ago", age(-left)),
-            remedy: "see whether this machine's clock is right; if it is, restart mesh here so that it makes new ones"
+            figure: format!("{name} expired {} ago", age(-left)),
+            remedy: "check this machine's clock; if it is correct, restart mesh on this node to renew the \
+             certificates"
                 .into(),
         }),
-        0..NOTICE => warn(figure, "restart mesh here before that, so that it makes new ones"),
+        0..NOTICE => warn(figure, "restart mesh on this node before then to renew the certificates"),
         _ => ok(figure),
     }
 }

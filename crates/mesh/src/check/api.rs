@@ -1,20 +1,20 @@
-//! The `api` check: whether a confirmed read succeeds through each member's own API address.
+//! The `api` check: whether a linearizable read succeeds through each member's API address.
 
 use super::facts::Facts;
 use super::{Row, Verdict, fail, ok, warn};
 use crate::admin::api_probe::ApiProbes;
 
-/// Most members that are named in the line. `-o json` of `mesh status` has all of them.
+/// Maximum number of members named in the message. `mesh status -o json` lists all of them.
 const NAMED_MAX: usize = 5;
 
 pub(super) const ROWS: &[Row<Facts>] = &[Row { name: "api", judge: |facts| evaluate(facts.api.as_ref()) }];
 
-/// `probes` is absent if the running node is of a release that does not probe.
+/// `probes` is `None` if the running node's release does not probe the API.
 pub(super) fn evaluate(probes: Option<&ApiProbes>) -> Option<Verdict> {
     let Some(ApiProbes { serving, failing, unfinished }) = probes else {
         return warn(
             "the running node did not probe the API",
-            "restart mesh here, so that it runs the installed release",
+            "restart mesh on this node, so that it runs the installed release",
         );
     };
     let summary =

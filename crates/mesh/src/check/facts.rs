@@ -1,4 +1,4 @@
-//! What a running node knows of itself for `mesh check`; it crosses the admin socket. Main type: [`Facts`].
+//! The state that a running node sends over the admin socket for `mesh check`.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,50 +8,50 @@ use crate::admin::api_probe::ApiProbes;
 use crate::admin::ping::Pinged;
 use crate::admin::status::Status;
 
-/// One node, and what it sees of the others.
+/// One node's state and its view of the other members.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Facts {
-    /// Its state.
+    /// The node's status.
     pub(crate) status: Status,
-    /// How long a read took that a quorum confirmed, in ms, or why there was none; absent on a node that is no voter.
+    /// The duration of a linearizable read in milliseconds, or the error. `None` on a non-voter.
     pub(crate) quorum_read: Option<Result<u64, String>>,
     /// Reads through the members' API addresses; absent if the node runs an older release.
     #[serde(default)]
     pub(crate) api: Option<ApiProbes>,
-    /// Answers of the other members.
+    /// The ping results of the other members.
     pub(crate) peers: Vec<Pinged>,
-    /// Certificates and when they end, in Unix seconds.
+    /// Each certificate's name and expiry time, in Unix seconds.
     pub(crate) certificates: Vec<(String, i64)>,
-    /// Now, by this node's clock, in Unix seconds.
+    /// The node's current time, in Unix seconds.
     pub(crate) now: i64,
-    /// How long the cluster's DNS took to answer, in microseconds, or why it did not; absent where the node runs no pods.
+    /// The duration of a cluster DNS query in microseconds, or the error. `None` if the node runs no pods.
     pub(crate) dns: Option<Result<u64, String>>,
-    /// What containerd says it is; absent as above.
+    /// containerd's name and version, or the error. `None` if the node runs no pods.
     pub(crate) containerd: Option<Result<String, String>>,
-    /// How long 4 KiB took to be on disk, in microseconds, each time; or why they were not.
+    /// The duration of each 4 KiB write and sync in microseconds, or the error.
     pub(crate) syncs: Result<Vec<u64>, String>,
-    /// Bytes of stored objects, and how many there may be; absent where an older release tells.
+    /// The size of the stored objects and its limit, in bytes. Older releases do not report it.
     #[serde(default)]
     pub(crate) stored: Option<(u64, u64)>,
-    /// The machine's firewall, where one is switched on.
+    /// The host firewall, if one is active.
     #[serde(default)]
     pub(crate) firewall: Option<Firewall>,
-    /// The machine.
+    /// The machine's disk, memory and file usage.
     pub(crate) machine: Machine,
-    /// What came of comparing the voters' states last; absent where that was not yet.
+    /// The result of the latest consistency check, if one has run.
     #[serde(default)]
     pub(crate) audit: Option<Audit>,
 }
 
-/// The voters' states, compared.
+/// The result of comparing the voters' state hashes.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Audit {
-    /// At which revision.
+    /// The revision that was compared.
     pub(crate) revision: u64,
-    /// How many hold the same.
+    /// How many voters have the same state.
     pub(crate) same: usize,
-    /// Names of those that hold something else.
+    /// The names of the voters whose state differs.
     pub(crate) others: Vec<String>,
 }

@@ -1,7 +1,7 @@
-//! Whether the machine's firewall lets nodes and pods talk, and which rules it lacks. Main type: [`Firewall`].
+//! Checks whether the host firewall allows node and pod traffic, and lists the missing rules.
 //!
-//! ufw and firewalld are asked in their own words. Rules that somebody wrote by hand are his: of those only what they do with packets
-//! that are passed on is looked at, elsewhere.
+//! ufw and firewalld are queried through their own commands. Hand-written rules are not inspected, except for the
+//! FORWARD policy, which a preflight check covers.
 
 use actors::Config;
 use ipnet::IpNet;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::program::said;
 use super::{Verdict, fail, ok};
 
-/// Who keeps packets out.
+/// The firewall manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Keeper {
@@ -18,21 +18,21 @@ enum Keeper {
     Firewalld,
 }
 
-/// One that is switched on.
+/// An active firewall.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Firewall {
     keeper: Keeper,
-    /// What it says that it lets in.
+    /// The manager's listing of allowed ports and sources.
     admits: String,
-    /// Ports between nodes, and of the API.
+    /// The ports that must be open: control, pod traffic and API.
     ports: [String; 3],
-    /// Addresses of pods.
+    /// The pod CIDRs that must be allowed.
     pods: Vec<IpNet>,
 }
 
 impl Firewall {
-    /// Asks. `pods`: the cluster's ranges, where they are known.
+    /// Detects the active firewall. `pods` holds the cluster's pod CIDRs, if known.
     pub(crate) fn look(config: &Config, pods: &[IpNet]) -> Option<Self> {
         let ufw = || Some((Keeper::Ufw, said("ufw", &["status"]).ok().filter(|text| text.contains("Status: active"))?));
         let firewalld = || {
@@ -49,7 +49,7 @@ impl Firewall {
         Some(Self { keeper, admits, ports, pods: pods.to_vec() })
     }
 
-    /// Its line.
+    /// Evaluates the `firewall` check.
     pub(crate) fn judge(&self) -> Option<Verdict> {
         let name = match self.keeper {
             Keeper::Ufw => "ufw",
@@ -57,12 +57,12 @@ impl Firewall {
         };
         let missing = self.missing();
         if missing.is_empty() {
-            return ok(format!("{name} lets nodes and pods in"));
+            return ok(format!("{name} allows node and pod traffic"));
         }
-        fail(format!("{name} keeps nodes or pods out"), missing.join("; "))
+        fail(format!("{name} blocks node or pod traffic"), missing.join("; "))
     }
 
-    /// Commands that let in what is kept out.
+    /// Returns the commands that add the missing rules.
     fn missing(&self) -> Vec<String> {
         let ports = self.ports.iter().filter(|port| !self.admits_port(port));
         let pods = self.pods.iter().filter(|range| !self.admits.contains(&range.to_string()));
@@ -85,7 +85,8 @@ impl Firewall {
         }
     }
 
-    /// Of several ports in one rule each counts: `7443,7444/udp`, `7443:7444/udp`, `7443-7444/udp`.
+    /// Returns whether a rule allows this port. Understands lists and ranges: `7443,7444/udp`, `7443:7444/udp` and
+    /// `7443-7444/udp`.
     fn admits_port(&self, wanted: &str) -> bool {
         let Some((wanted, protocol)) = wanted.split_once('/') else { return false };
         let wanted: u16 = wanted.parse().unwrap_or_default();
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rules_that_are_missing_are_named_as_commands() {
+    fn lists_missing_rules_as_commands() {
         let all = [
             "ufw allow 7443/udp",
             "ufw allow 7444/udp",

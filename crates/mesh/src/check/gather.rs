@@ -1,4 +1,4 @@
-//! Gathers [`Facts`] on a running node: asks the quorum, every member, the DNS, containerd and the disk.
+//! Collects diagnostics on a running node by probing the quorum, every member, DNS, containerd and the disk.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -23,22 +23,22 @@ use crate::admin::ping::Pinged;
 use crate::admin::{api_probe, ping, status};
 use crate::telemetry::chain;
 
-/// How long anybody may take to answer.
+/// Timeout for each probe.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 
 /// How long probing all members' API addresses may take.
 const PROBE_LIMIT: Duration = Duration::from_secs(15);
 
-/// Members asked at once.
+/// How many members are pinged concurrently.
 const ASKED_AT_ONCE: usize = 32;
 
-/// The DNS address is this one of the Services' range, as everywhere in Mesh: .10.
+/// The index of the DNS address among the hosts of the Service CIDR, which gives `.10`.
 const DNS_ADDRESS: usize = 9;
 
-/// Largest DNS answer over UDP without EDNS (RFC 1035 §4.2.1), in bytes.
+/// Maximum size of a DNS response over UDP without EDNS (RFC 1035 §4.2.1), in bytes.
 const DNS_ANSWER: usize = 512;
 
-/// Everything; takes as long as the slowest answer.
+/// Runs all probes concurrently and returns when the slowest has finished.
 pub(crate) async fn gather(node: &Node) -> Result<Facts> {
     let context = node.context();
     let status = status::of(node, None).await?;
@@ -71,14 +71,15 @@ pub(crate) async fn gather(node: &Node) -> Result<Facts> {
     })
 }
 
-/// The machine's firewall; takes as long as that takes to tell.
+/// Detects the host firewall on a blocking thread.
 pub(crate) async fn firewall(context: &Context) -> Option<Firewall> {
     let ranges = context.feed.borrow().as_ref().and_then(|feed| Some(feed.cluster.as_ref()?.pod_ranges.clone()));
     let (config, ranges) = (context.config.clone(), ranges.unwrap_or_default());
     spawn_blocking(move || Firewall::look(&config, &ranges)).await.ok().flatten()
 }
 
-/// Boxed, since closures that borrow would keep the whole future from being sent between threads.
+/// Returns a ping for each other member. They are boxed because a borrowing closure would make the enclosing future
+/// `!Send`.
 fn questions<'a>(context: &'a Context, members: &'a [Member]) -> Vec<BoxFuture<'a, Pinged>> {
     let others = members.iter().filter(|member| member.id != context.id());
     others.map(|member| ping::sound(context, member, ANSWER_LIMIT).boxed()).collect()
@@ -93,7 +94,7 @@ async fn quorum_read(context: &Context, votes: bool) -> Option<Result<u64, Strin
     Some(match read {
         Ok(Ok(_)) => Ok(u64::try_from(asked.elapsed().as_millis()).unwrap_or(u64::MAX)),
         Ok(Err(error)) => Err(chain(&error.into())),
-        Err(_) => Err(format!("no answer within {ANSWER_LIMIT:?}")),
+        Err(_) => Err(format!("no response within {ANSWER_LIMIT:?}")),
     })
 }
 
@@ -111,13 +112,13 @@ async fn certificates(context: &Context) -> Vec<(String, i64)> {
     let mut add =
         |name: &str, der: &[u8]| found.extend(net_cluster::key::end_of_certificate(der).map(|end| (name.into(), end)));
     if let Ok(Some(known)) = context.home.membership() {
-        add("this node's", &known.certificate);
-        add("the nodes' authority", &known.authority);
+        add("the node certificate", &known.certificate);
+        add("the node CA", &known.authority);
     }
     let key = context.cluster_key.borrow().clone();
     if let Some(Ok(secrets)) = key.zip(view).map(|(key, view)| Secrets::open(&view, &key)) {
-        add("the API's authority", secrets.api.certificate());
-        add("the front proxy's authority", secrets.front_proxy.certificate());
+        add("the API server CA", secrets.api.certificate());
+        add("the front proxy CA", secrets.front_proxy.certificate());
     }
     found
 }
@@ -127,12 +128,12 @@ async fn containerd(context: &Context) -> Option<Result<String, String>> {
     Some(match timeout(ANSWER_LIMIT, runtime.version()).await {
         Ok(Ok(version)) => Ok(format!("{} {}", version.name, version.version)),
         Ok(Err(error)) => Err(chain(&error.into())),
-        Err(_) => Err(format!("no answer within {ANSWER_LIMIT:?}")),
+        Err(_) => Err(format!("no response within {ANSWER_LIMIT:?}")),
     })
 }
 
 async fn syncs(context: &Context) -> Result<Vec<u64>, String> {
-    // Writes wait for the disk that the log is on.
+    // Writes wait for the disk that holds the Raft log, so measure that one.
     let folder = context.config.log_dir.clone().unwrap_or_else(|| context.config.data_dir.clone());
     spawn_blocking(move || sync::measure(&folder)).await.map_err(|error| error.to_string())?
 }
@@ -146,11 +147,11 @@ async fn dns(context: &Context) -> Option<Result<u64, String>> {
     Some(match timeout(ANSWER_LIMIT, ask(SocketAddr::new(server, 53), &name)).await {
         Ok(Ok(())) => Ok(u64::try_from(asked.elapsed().as_micros()).unwrap_or(u64::MAX)),
         Ok(Err(error)) => Err(format!("{server}: {}", chain(&error))),
-        Err(_) => Err(format!("{server} gave no answer within {ANSWER_LIMIT:?}")),
+        Err(_) => Err(format!("{server} did not respond within {ANSWER_LIMIT:?}")),
     })
 }
 
-/// One question for an address (RFC 1035 §4.1), and whether it was answered with one.
+/// Sends one address query (RFC 1035 §4.1). Fails unless the response contains a record.
 async fn ask(server: SocketAddr, name: &str) -> Result<()> {
     let socket =
         UdpSocket::bind(SocketAddr::new(if server.is_ipv4() { [0; 4].into() } else { [0; 16].into() }, 0)).await?;
@@ -167,26 +168,26 @@ async fn ask(server: SocketAddr, name: &str) -> Result<()> {
 }
 
 fn question(id: [u8; 2], name: &str, ipv4: bool) -> Vec<u8> {
-    // Recursion desired, one question.
+    // The header: recursion desired, one question.
     let mut question = [id.as_slice(), &[1, 0, 0, 1, 0, 0, 0, 0, 0, 0]].concat();
     for label in name.trim_end_matches('.').split('.') {
         question.push(u8::try_from(label.len()).unwrap_or(0));
         question.extend(label.as_bytes());
     }
-    // The root; A or AAAA; IN.
+    // The root label, type A or AAAA, class IN.
     question.extend([0, 0, if ipv4 { 1 } else { 28 }, 0, 1]);
     question
 }
 
-/// What an answer says; `None` where it is to another question.
+/// Checks a DNS response. Returns `None` if it belongs to another query.
 fn judge(answer: &[u8], id: [u8; 2]) -> Option<Result<()>> {
     let header = answer.get(..12).filter(|header| header[..2] == id && header[2] & 0x80 != 0)?;
     let (code, answers) = (header[3] & 0xf, u16::from_be_bytes([header[6], header[7]]));
     let judged = || {
         if code != 0 {
-            bail!("it answered with code {code} (RFC 1035 §4.1.1)");
+            bail!("DNS response code {code} (RFC 1035 §4.1.1)");
         }
-        ensure!(answers > 0, "it knows no address for it");
+        ensure!(answers > 0, "the response contains no address");
         Ok(())
     };
     Some(judged())
@@ -197,14 +198,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_dns_question_is_well_formed_and_answers_are_told_apart() {
+    fn encodes_dns_query_and_classifies_responses() {
         let asked = question([1, 2], "a.bc.", true);
         assert_eq!(asked, [1, 2, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, 1, b'a', 2, b'b', b'c', 0, 0, 1, 0, 1]);
         let check = |answer: &[u8]| judge(answer, [1, 2]).map(|judged| judged.is_ok());
         assert_eq!(check(&[1, 2, 0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0]), Some(true));
         assert_eq!(check(&[1, 2, 0x81, 0x83, 0, 1, 0, 0, 0, 0, 0, 0]), Some(false), "no such name");
         assert_eq!(check(&[1, 2, 0x81, 0x80, 0, 1, 0, 0, 0, 0, 0, 0]), Some(false), "no address");
-        assert_eq!(check(&[9, 2, 0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0]), None, "another question's");
-        assert_eq!([check(&asked), check(&[])], [None, None], "no answer");
+        assert_eq!(check(&[9, 2, 0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0]), None, "response to another query");
+        assert_eq!([check(&asked), check(&[])], [None, None], "not a response");
     }
 }

@@ -7,17 +7,17 @@ use crate::admin::api_probe::ApiProbes;
 use crate::admin::status::Status;
 use membership::Role;
 
-/// What is looked at.
+/// The input of the health summary.
 pub(crate) struct Glance {
-    /// As the node tells it.
+    /// The status that the node returned.
     pub(crate) status: Status,
     /// Reads through the members' API addresses; absent if the node is not ready or runs an older release.
     pub(crate) api: Option<ApiProbes>,
-    /// The machine of both.
+    /// The local machine's resource usage.
     pub(crate) machine: Machine,
 }
 
-/// In the order of their lines; each is called as in `mesh check`, where it is there, too.
+/// The checks, in output order. They have the same names as in `mesh check`.
 const ROWS: &[Row<Glance>] = &[
     Row { name: "ready", judge: |glance| agreement::ready(&glance.status) },
     Row {
@@ -31,17 +31,17 @@ const ROWS: &[Row<Glance>] = &[
     Row { name: "disk space", judge: |glance| here::space(&glance.machine) },
 ];
 
-/// What is not as it should be, with what helps.
+/// Returns the checks that warn or fail.
 pub(crate) fn problems(glance: &Glance) -> Vec<Finding> {
     let mut found = judge(ROWS, glance);
     found.retain(|one| one.verdict.state != State::Ok);
     found
 }
 
-/// Those without a vote.
+/// Warns about unreachable non-voters.
 fn others(status: &Status) -> Option<Verdict> {
     let silent = status.members.iter().filter(|member| !member.heard && member.role != Role::Voter);
     let silent: Vec<_> = silent.map(|member| member.name.as_str()).collect();
-    let figure = format!("not heard: {}", silent.join(", "));
+    let figure = format!("unreachable: {}", silent.join(", "));
     if silent.is_empty() { None } else { warn(figure, agreement::bring_back(&silent)) }
 }

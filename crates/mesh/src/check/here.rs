@@ -1,19 +1,19 @@
-//! Rows about the machine: how fast and how full its disk is, memory, open files.
+//! Checks of the machine's resources: disk latency, disk space, memory and open files.
 
 use super::facts::Facts;
 use super::machine::Machine;
 use super::{Row, Verdict, bytes, high, low, sync};
 
-/// Percent free of the data directory's file system: the kubelet evicts pods below 10 %.
+/// Thresholds for free space on the data directory's file system, in percent. The kubelet evicts pods below 10%.
 const DISK_LIMITS: (u64, u64) = (10, 3);
 
-/// Percent of the machine's memory that programs could still take.
+/// Thresholds for available memory, in percent.
 const MEMORY_LIMITS: (u64, u64) = (10, 3);
 
-/// Percent of the files that mesh may open.
+/// Thresholds for open files, in percent of the limit.
 const FILES_LIMITS: (u64, u64) = (70, 95);
 
-/// In the order of their lines.
+/// The checks, in output order.
 pub(super) const ROWS: &[Row<Facts>] = &[
     Row { name: "disk latency", judge: |facts| sync::judge(&facts.syncs) },
     Row { name: "disk space", judge: |facts| space(&facts.machine) },
@@ -21,7 +21,7 @@ pub(super) const ROWS: &[Row<Facts>] = &[
     Row { name: "open files", judge: |facts| files(&facts.machine) },
 ];
 
-/// Also of a machine that is to become a node.
+/// Checks free disk space. Also used as a preflight check.
 pub(super) fn space(machine: &Machine) -> Option<Verdict> {
     let percent = (machine.disk_free * 100).checked_div(machine.disk_total)?;
     let figure = format!("{} free of {}", bytes(machine.disk_free), bytes(machine.disk_total));
@@ -29,25 +29,26 @@ pub(super) fn space(machine: &Machine) -> Option<Verdict> {
         percent,
         DISK_LIMITS,
         figure,
-        "free some: `mesh image remove` forgets images; a full disk stops writes, and pods are evicted before",
+        "free disk space, for example with `mesh image remove`; pods are evicted when space is low, and \
+         writes stop when the disk is full",
     )
 }
 
-/// Also of a machine that is to become a node.
+/// Checks available memory. Also used as a preflight check.
 pub(super) fn memory(machine: &Machine) -> Option<Verdict> {
     let percent = (machine.memory_free * 100).checked_div(machine.memory_total)?;
     let figure = format!("{} available of {}", bytes(machine.memory_free), bytes(machine.memory_total));
-    low(percent, MEMORY_LIMITS, figure, "end or move what takes it: the kernel kills processes when there is none left")
+    low(percent, MEMORY_LIMITS, figure, "stop or move workloads that use memory; the kernel kills processes when it runs out")
 }
 
 fn memory_and_own(facts: &Facts) -> Option<Verdict> {
     let verdict = memory(&facts.machine)?;
-    let figure = format!("{}; mesh holds {}", verdict.figure, bytes(facts.machine.held));
+    let figure = format!("{}; mesh uses {}", verdict.figure, bytes(facts.machine.held));
     Some(Verdict { figure, ..verdict })
 }
 
 fn files(machine: &Machine) -> Option<Verdict> {
     let percent = (machine.files.saturating_mul(100)).checked_div(machine.files_limit)?;
     let figure = format!("{} of {}", machine.files, machine.files_limit);
-    high(percent, FILES_LIMITS, figure, "raise LimitNOFILE of mesh.service, or `ulimit -n` before mesh starts")
+    high(percent, FILES_LIMITS, figure, "raise LimitNOFILE in mesh.service, or run `ulimit -n` before starting mesh")
 }

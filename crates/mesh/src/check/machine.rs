@@ -1,32 +1,32 @@
-//! What a machine offers: read from `/proc`, `/sys` and the file system. Main type: [`Machine`].
+//! Reads the machine's resource usage from `/proc` and the file system.
 
 use std::fs;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-/// One machine, and this process on it. What cannot be read is 0.
+/// Resource usage of the machine and of this process. A value that cannot be read is 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Machine {
-    /// Bytes free for us where the data directory lies.
+    /// Available bytes on the data directory's file system.
     pub(crate) disk_free: u64,
-    /// Bytes of that file system.
+    /// Total bytes of that file system.
     pub(crate) disk_total: u64,
-    /// Bytes that programs could still take.
+    /// Available memory in bytes (`MemAvailable`).
     pub(crate) memory_free: u64,
-    /// Bytes there are.
+    /// Total memory in bytes.
     pub(crate) memory_total: u64,
-    /// Bytes that this process holds.
+    /// This process's resident memory in bytes.
     pub(crate) held: u64,
-    /// Files that this process has open.
+    /// The number of files that this process has open.
     pub(crate) files: u64,
-    /// Files that it may open.
+    /// This process's limit on open files.
     pub(crate) files_limit: u64,
 }
 
 impl Machine {
-    /// As it is now; the nearest folder above `data_dir` counts where that is not there yet.
+    /// Reads the current usage. If `data_dir` does not exist yet, measures its nearest existing ancestor.
     pub(crate) fn look(data_dir: &Path) -> Self {
         let disk = nix::sys::statvfs::statvfs(nearest(data_dir)).ok();
         let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
@@ -44,23 +44,23 @@ impl Machine {
     }
 }
 
-/// The folder itself, or the nearest above it that is there.
+/// Returns the directory itself, or its nearest existing ancestor.
 pub(crate) fn nearest(folder: &Path) -> &Path {
     folder.ancestors().map(named).find(|folder| folder.is_dir()).unwrap_or(Path::new("/"))
 }
 
-/// What is above a relative path is called by no name: it is where this process is.
+/// Maps the empty path, which is the last ancestor of a relative path, to the current directory.
 fn named(folder: &Path) -> &Path {
     if folder.as_os_str().is_empty() { Path::new(".") } else { folder }
 }
 
-/// A line of `/proc` that is in KiB, in bytes.
+/// Parses a `/proc` line in KiB into bytes.
 fn kib(text: &str, name: &str) -> u64 {
     let line = text.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
     line.split_whitespace().next().and_then(|word| word.parse().ok()).map_or(0, |kib: u64| kib << 10)
 }
 
-/// The soft limit.
+/// Parses the soft limit on open files.
 fn open_files(limits: &str) -> u64 {
     let line = limits.lines().find_map(|line| line.strip_prefix("Max open files")).unwrap_or_default();
     match line.split_whitespace().next() {
@@ -74,12 +74,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_nearest_folder_of_a_relative_path_is_here() {
+    fn nearest_ancestor_of_relative_path_is_current_dir() {
         assert_eq!([nearest(Path::new("none/such")), nearest(Path::new("/none/such"))], [".", "/"].map(Path::new));
     }
 
     #[test]
-    fn reads_what_proc_says_and_this_machine_says_something() {
+    fn parses_proc_files_and_reads_this_machine() {
         assert_eq!(kib("MemTotal:  16 kB\nMemAvailable:    8 kB\n", "MemAvailable:"), 8192);
         assert_eq!([kib("", "VmRSS:"), kib("VmRSS: many\n", "VmRSS:")], [0, 0]);
         assert_eq!(open_files("Max open files            1024                 4096                 files"), 1024);

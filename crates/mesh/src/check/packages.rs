@@ -1,21 +1,21 @@
-//! What is missing is installed in the machine's own way: remedies are written for Debian. Main function: [`native`].
+//! Adapts suggested fixes, which are written for Debian, to the machine's package manager.
 
 use std::path::Path;
 
-/// How Debian installs; remedies say it.
+/// The install command as it appears in suggested fixes.
 const DEBIAN: &str = "apt-get install -y ";
 
-/// Other ways, by the program that knows them, in the order in which they are looked for.
+/// Other package managers and their install commands, in order of preference.
 const OTHERS: [(&str, &str); 3] = [
     ("/usr/bin/dnf", "dnf install -y "),
     ("/usr/bin/zypper", "zypper install -y "),
     ("/usr/bin/yum", "yum install -y "),
 ];
 
-/// Packages that have another name there.
+/// Packages whose names differ on RPM-based systems.
 const NAMES: [(&str, &str); 2] = [("linux-image-amd64", "kernel"), ("iproute2", "iproute")];
 
-/// A remedy as it works on this machine.
+/// Rewrites a suggested fix for this machine's package manager.
 pub(super) fn native(remedy: String) -> String {
     let is_there = |program: &str| Path::new(program).exists();
     match is_there("/usr/bin/apt-get") {
@@ -38,7 +38,7 @@ mod tests {
     use super::by;
 
     #[test]
-    fn packages_are_installed_in_the_machines_own_way() {
+    fn rewrites_install_command_for_package_manager() {
         let check = |remedy: &str, expect: &str| assert_eq!(by("dnf install -y ", remedy.into()), expect);
         check("apt-get install -y runc", "dnf install -y runc");
         check("old: apt-get install -y linux-image-amd64", "old: dnf install -y kernel");

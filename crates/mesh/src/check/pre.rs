@@ -1,5 +1,7 @@
-//! Rows about a machine that is to become a node. Main type: [`Host`], what [`look`] reads of it; [`kernel`], [`programs`] and
-//! [`place`] judge, one file a group. They say what real machines lack, and which package or command helps.
+//! Preflight checks for a machine that is about to become a node (`mesh check --pre`).
+//!
+//! The machine is inspected once into a [`Host`]. The checks cover what real machines tend to lack, and suggest the
+//! package or command that fixes it.
 
 mod kernel;
 mod look;
@@ -12,53 +14,53 @@ use super::packages::native;
 use super::{Finding, Row, judge};
 use actors::Config;
 
-/// What the machine says of itself.
+/// The inspected properties of the machine.
 #[derive(Clone, Debug)]
 pub(super) struct Host {
-    /// Whether the node is to run pods; without, it needs less.
+    /// Whether the node will run pods. Without pods, fewer checks apply.
     runs_pods: bool,
-    /// Whether this is root.
+    /// Whether this process runs as root.
     root: bool,
     /// The kernel's release.
     kernel: String,
-    /// Controllers of control groups, each with the version that has it.
+    /// The required cgroup controllers, each with the cgroup version that provides it.
     controllers: Vec<(&'static str, Option<u8>)>,
-    /// What the packet filter said of a table as the data plane makes it.
+    /// The result of a dry run of an nftables table like the data plane's.
     filter: Result<(), String>,
-    /// Whether TUN devices can be made.
+    /// The result of opening `/dev/net/tun`.
     tun: Result<(), String>,
-    /// Whether the kernel has the file system that images' layers are put together with, or a module for it.
+    /// Whether overlayfs is built in or available as a module.
     overlay: bool,
     /// Whether `CAP_SYS_RESOURCE` is held.
     sys_resource: bool,
-    /// inotify instances a user may have.
+    /// The maximum number of inotify instances per user.
     inotify: u64,
-    /// Whether packets that are passed on are dropped unless a rule says otherwise.
+    /// Whether the policy of the FORWARD chain is to drop.
     forward_drops: bool,
-    /// One that is switched on.
+    /// The host firewall, if one is active.
     firewall: Option<Firewall>,
-    /// The network device of the default route and its largest packet, in bytes.
+    /// The interface of the default route and its MTU.
     device: Option<(String, u32)>,
-    /// Programs, each with the first line of what it says of its version.
+    /// The required binaries, each with the first line of its `--version` output.
     programs: Vec<(&'static str, Option<String>)>,
-    /// Whether containerd's socket answers.
+    /// The result of connecting to containerd's socket.
     containerd: Result<(), String>,
-    /// Ports, each with what stands in the way.
+    /// The required ports, each with the error from binding it, if any.
     ports: Vec<(String, Option<String>)>,
-    /// Whether something keeps the clock right; `None` where nothing tells.
+    /// Whether the clock is synchronized, or `None` if that is unknown.
     clock_synced: Option<bool>,
-    /// Seconds since this program was made, by the clock; less than none where that is behind.
+    /// Seconds since this binary was built. Negative if the clock is behind.
     program_age: i64,
-    /// Microseconds that syncs took where the data directory is to be.
+    /// The duration of each test sync in the future data directory, in microseconds.
     syncs: Result<Vec<u64>, String>,
-    /// Disk, memory, limits.
+    /// Disk, memory and file usage.
     machine: Machine,
 }
 
-/// All groups, in the order of their lines.
+/// The preflight checks, in output order.
 const GROUPS: &[&[Row<Host>]] = &[kernel::ROWS, programs::ROWS, place::ROWS];
 
-/// Every row's line about this machine.
+/// Runs all preflight checks on this machine.
 pub(crate) fn before(config: &Config) -> Vec<Finding> {
     let mut found = all(&Host::look(config));
     for Finding { verdict, .. } in &mut found {

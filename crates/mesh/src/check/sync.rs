@@ -1,4 +1,4 @@
-//! How long a disk takes until what was written is on it. Main function: [`measure`].
+//! Measures the disk's sync latency.
 
 use std::fs::File;
 use std::io::Write;
@@ -7,16 +7,17 @@ use std::time::Instant;
 
 use super::{Verdict, fail, high};
 
-/// Writes by which a disk is judged: enough for one slow one to be seen as such.
+/// The number of samples. Enough that one slow sync does not move the median.
 const SYNCS: usize = 9;
 
-/// Bytes of each: one page, as a small entry of the log takes.
+/// Bytes per write: one page, like a small Raft log entry.
 const SYNC_BYTES: usize = 4096;
 
-/// Microseconds for 4 KiB to be on disk, in the middle of several: every write waits for that. Disks take 1 to 10 ms.
+/// Thresholds for the median sync latency, in microseconds. Every write waits for a sync. Typical disks take 1 to 10
+/// ms.
 const LIMITS: (u64, u64) = (50_000, 500_000);
 
-/// A file that is made, synced after each write, and removed; microseconds each, or why not.
+/// Writes and syncs a temporary file in `dir` several times. Returns each duration in microseconds.
 pub(super) fn measure(folder: &Path) -> Result<Vec<u64>, String> {
     let path = folder.join(format!("check-{}.tmp", std::process::id()));
     let measured = write(&path).map_err(|error| format!("{}: {error}", path.display()));
@@ -36,20 +37,21 @@ fn write(path: &Path) -> std::io::Result<Vec<u64>> {
     Ok(took)
 }
 
-/// Judged by the one in the middle.
+/// Evaluates the `disk latency` check by the median.
 pub(super) fn judge(syncs: &Result<Vec<u64>, String>) -> Option<Verdict> {
-    let remedy = "every write waits for the disks of a majority of voters: move the data directory to a faster one, or what else writes to this one";
+    let remedy = "every write waits for the disks of a majority of voters: move the data directory to a faster disk, or \
+     move other workloads off this one";
     let mut syncs = match syncs {
         Ok(syncs) => syncs.clone(),
         Err(why) => {
-            return fail(format!("4 KiB could not be written: {why}"), "free or mend the disk of the data directory");
+            return fail(format!("cannot write 4 KiB: {why}"), "free space on the data directory's disk, or repair it");
         }
     };
     syncs.sort_unstable();
     let (middle, most) = (syncs.get(syncs.len() / 2)?, syncs.last()?);
     let millis = |micros: u64| micros as f64 / 1000.0;
     let figure =
-        format!("4 KiB synced in {:.1} ms, {:.1} ms at most of {}", millis(*middle), millis(*most), syncs.len());
+        format!("4 KiB synced in {:.1} ms (median), {:.1} ms (slowest of {})", millis(*middle), millis(*most), syncs.len());
     high(*middle, LIMITS, figure, remedy)
 }
 
@@ -58,10 +60,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn syncs_are_measured_and_a_folder_that_is_not_there_is_told() {
+    fn measures_syncs_and_reports_missing_dir() {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(measure(folder.path()).unwrap().len(), SYNCS);
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0, "nothing stays");
+        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0, "the temporary file is removed");
         assert!(measure(&folder.path().join("none")).is_err());
     }
 }

@@ -1,10 +1,10 @@
-//! What each row of a running node says of facts that are well but for one.
+//! Tests each check of a running node on diagnostics that have exactly one defect.
 
 use serde_json::{Value, json};
 
 use super::*;
 
-/// A leader of three nodes that are well.
+/// Returns the diagnostics of the leader of a healthy three-node cluster.
 fn well() -> Value {
     let member = |number: u8, lag: Value| {
         json!({
@@ -39,11 +39,11 @@ fn well() -> Value {
     })
 }
 
-/// The rows that are not well after a change at this path.
+/// Asserts which checks warn or fail after the value at `path` is replaced.
 fn check(path: &str, value: Value, expect: &[(&str, State)]) {
     let mut facts = well();
     if !path.is_empty() {
-        *facts.pointer_mut(path).expect("the path is there") = value;
+        *facts.pointer_mut(path).expect("the path exists") = value;
     }
     let facts: Facts = serde_json::from_value(facts).expect("facts");
     let found = running(&facts);
@@ -57,7 +57,7 @@ fn check(path: &str, value: Value, expect: &[(&str, State)]) {
 }
 
 #[test]
-fn each_trouble_is_found_by_its_row() {
+fn detects_each_defect() {
     use State::{Fail, Warn};
     check("", Value::Null, &[]);
     check("/status/whyNotReady", json!("there is no leader"), &[("ready", Fail)]);
@@ -91,10 +91,10 @@ fn each_trouble_is_found_by_its_row() {
 }
 
 #[test]
-fn a_node_without_pods_or_vote_has_no_line_for_them() {
+fn skips_checks_that_do_not_apply_to_the_node() {
     let mut facts = well();
     for absent in ["/status/dataplane", "/dns", "/containerd", "/quorumRead", "/peers/0/pods", "/peers/1/pods"] {
-        *facts.pointer_mut(absent).expect("the path is there") = Value::Null;
+        *facts.pointer_mut(absent).expect("the path exists") = Value::Null;
     }
     let facts: Facts = serde_json::from_value(facts).expect("facts");
     let names: Vec<_> = running(&facts).iter().map(|one| one.name).collect();

@@ -1,19 +1,20 @@
-//! Each command that tells people something has `-o json`. What comes of it is seen by `tests/cluster/tests/json.rs`.
+//! Checks that every command that prints a result supports `-o json`. `tests/cluster/tests/json.rs` checks the output
+//! itself.
 
 use clap::{Command, CommandFactory};
 
 use super::Cli;
 
-/// Commands that have it not, each with the reason.
+/// Commands without `-o json`, each with the reason.
 const OTHERWISE: &[(&str, &str)] = &[
-    ("mesh backup", "-o names its file; `mesh backup verify` tells what it is of"),
+    ("mesh backup", "-o is the output file; `mesh backup verify` describes a backup"),
     ("mesh chaos forward", "internal: started by `mesh chaos delay` and `bandwidth`"),
-    ("mesh completion", "a script for a shell"),
+    ("mesh completion", "prints a shell script"),
     ("mesh manual", "writes files"),
-    ("mesh dataplane", "runs, and tells its log"),
+    ("mesh dataplane", "a long-running process that only logs"),
 ];
 
-/// Commands that do something by themselves, with their whole names.
+/// Collects the full name of each runnable command, and whether it supports `-o json`.
 fn leaves(command: &Command, before: &str, found: &mut Vec<(String, bool)>) {
     let name = format!("{before}{}", command.get_name());
     if !command.has_subcommands() || !command.is_subcommand_required_set() && !before.is_empty() {
@@ -28,14 +29,14 @@ fn leaves(command: &Command, before: &str, found: &mut Vec<(String, bool)>) {
 }
 
 #[test]
-fn every_command_answers_programs_or_says_why_not() {
+fn every_command_supports_json_or_is_exempt() {
     let (mut found, mut cli) = (Vec::new(), Cli::command());
     cli.build();
     leaves(&cli, "", &mut found);
     assert!(found.len() > 40, "only {} commands: {found:?}", found.len());
     for (name, has_json) in &found {
         let reason = OTHERWISE.iter().find(|(other, _)| other == name);
-        assert_eq!(*has_json, reason.is_none(), "{name}: give it -o json, or a reason in the table");
+        assert_eq!(*has_json, reason.is_none(), "{name}: add -o json, or add an exemption to the table");
     }
     let gone = OTHERWISE.iter().find(|(other, _)| found.iter().all(|(name, _)| name != other));
     assert_eq!(gone, None, "no such command");

@@ -1,5 +1,5 @@
-//! Every `mesh ...` that the manual names is a command line that is understood: commands and flags that went, or were never there,
-//! fail here. What the commands do is seen by `tests/cluster`.
+//! Checks that every `mesh ...` command line in the documentation uses commands and flags that exist. `tests/cluster`
+//! tests what the commands do.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,22 +8,22 @@ use clap::{Command, CommandFactory};
 
 use super::Cli;
 
-/// Pages, and folders of pages.
+/// The documentation files and directories to check.
 const PAGES: &[&str] = &["README.md", "CONTRIBUTING.md", "SECURITY.md", "docs", "examples", "packaging"];
 
 fn pages(path: &Path, found: &mut Vec<PathBuf>) {
     if !path.is_dir() {
         return found.push(path.to_owned());
     }
-    for entry in fs::read_dir(path).expect("a folder").flatten() {
-        // Why something was decided is history.
+    for entry in fs::read_dir(path).expect("a directory").flatten() {
+        // ADRs are historical and may name commands that no longer exist.
         if entry.file_name() != "adr" && entry.file_name() != "internals" {
             pages(&entry.path(), found);
         }
     }
 }
 
-/// Code in a line, and lines of code.
+/// Extracts `mesh` commands from inline code and fenced code blocks.
 fn commands(text: &str) -> Vec<String> {
     let mut found = Vec::new();
     let mut fenced = false;
@@ -43,7 +43,7 @@ fn commands(text: &str) -> Vec<String> {
     found
 }
 
-/// What of a command line is not understood.
+/// Returns the first unknown command or flag in a command line.
 fn wrong(root: &Command, line: &str) -> Option<String> {
     let (mut command, mut all) = (root.clone(), Vec::new());
     for word in line.split_whitespace().skip(1).map(|word| word.trim_matches(&['[', ']', ',', '.', '\''][..])) {
@@ -63,7 +63,7 @@ fn wrong(root: &Command, line: &str) -> Option<String> {
         if !command.has_subcommands() || word.starts_with('-') || word.chars().any(char::is_uppercase) {
             continue;
         }
-        // One of several.
+        // The documentation writes alternatives as `a|b`.
         all = word.split('|').filter_map(|name| command.find_subcommand(name).cloned()).collect();
         if all.len() != word.split('|').count() {
             let optional = command.get_name() == "backup" && all.is_empty();
@@ -75,7 +75,7 @@ fn wrong(root: &Command, line: &str) -> Option<String> {
 }
 
 #[test]
-fn every_command_of_the_manual_is_understood() {
+fn documented_commands_exist() {
     let (root, mut files) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."), Vec::new());
     PAGES.iter().for_each(|page| pages(&root.join(page), &mut files));
     let (cli, mut seen, mut errors) = (Cli::command(), 0, Vec::new());
@@ -86,11 +86,11 @@ fn every_command_of_the_manual_is_understood() {
         }
     }
     assert!(seen > 100, "only {seen} commands were found");
-    assert!(errors.is_empty(), "not understood:\n{}", errors.join("\n"));
+    assert!(errors.is_empty(), "unknown commands or flags:\n{}", errors.join("\n"));
 }
 
 #[test]
-fn what_is_not_there_is_found() {
+fn detects_unknown_commands_and_flags() {
     let cli = Cli::command();
     for (line, expect) in [
         ("mesh token create|list|revoke", None),

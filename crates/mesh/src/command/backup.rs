@@ -1,4 +1,5 @@
-//! `mesh backup`: the running cluster's state as a file. What is written and why only a voter does it: `actors::backup`.
+//! `mesh backup`: writes the running cluster's state to a file. See `actors::backup` for the format and for why it
+//! needs a voter.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IsTerminal, Write};
@@ -15,23 +16,23 @@ use super::image::spinner;
 use crate::admin::{Request, client};
 use crate::cli::At;
 
-/// What the file is called until it is whole.
+/// The file name suffix of an incomplete backup.
 const UNFINISHED: &str = "part";
 
-/// What a backup is of, as the node tells before it sends it.
+/// Describes a backup. The node sends it before the archive.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Taken {
-    /// Id of the cluster.
+    /// The cluster ID.
     pub(crate) cluster: String,
-    /// The newest revision in it.
+    /// The revision of the backup.
     pub(crate) revision: u64,
 }
 
-/// Writes a backup of the cluster that the node of this machine votes in.
+/// Takes a backup through the local node, which must be a voter.
 pub(crate) async fn run(output: Option<PathBuf>, force: bool, at: &At) -> Result<()> {
     let to_stdout = output.as_deref() == Some(Path::new("-"));
-    ensure!(!to_stdout || !io::stdout().is_terminal(), "a backup is no text: send it to a file or a program");
+    ensure!(!to_stdout || !io::stdout().is_terminal(), "a backup is binary and cannot be written to a terminal: redirect it to a file or a pipe");
     if let Some(path) = output.as_deref().filter(|_| !to_stdout && !force) {
         ensure!(!path.exists(), "{} exists: choose another name, or overwrite it with --force", path.display());
     }
@@ -47,7 +48,7 @@ pub(crate) async fn run(output: Option<PathBuf>, force: bool, at: &At) -> Result
     Ok(())
 }
 
-/// Beside the name, and under it once it is whole and on the disk.
+/// Writes to a temporary file next to `path`, syncs it, and renames it into place.
 async fn write(channel: &mut Channel, path: &Path, force: bool) -> Result<u64> {
     let beside = PathBuf::from(format!("{}.{UNFINISHED}", path.display()));
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&beside)?;
@@ -63,12 +64,12 @@ async fn write(channel: &mut Channel, path: &Path, force: bool) -> Result<u64> {
     whole.await.inspect_err(|_: &anyhow::Error| drop(std::fs::remove_file(&beside)))
 }
 
-/// Copies until the node says that this is all; how much it was, in bytes.
+/// Copies frames until the final empty one. Returns the number of bytes.
 async fn copy(channel: &mut Channel, to: &mut impl Write) -> Result<u64> {
     let shown: ProgressBar = spinner("writing the backup".into());
     let mut length = 0;
     loop {
-        match channel.receive().await?.context("the node ended, and the backup is not whole")? {
+        match channel.receive().await?.context("the node closed the connection before the backup was complete")? {
             piece if piece.is_empty() => break,
             piece => {
                 to.write_all(&piece)?;
@@ -80,16 +81,16 @@ async fn copy(channel: &mut Channel, to: &mut impl Write) -> Result<u64> {
     to.flush()?;
     shown.finish_and_clear();
     if length == 0 {
-        bail!("the node sent nothing");
+        bail!("the node sent an empty backup");
     }
     Ok(length)
 }
 
-/// To the person: standard output may be the backup itself.
+/// Prints a summary to standard error, because standard output may carry the backup.
 fn told(taken: &Taken, path: &str, length: u64) {
     eprintln!(
-        "cluster {} at revision {} is in {path} ({})\nIt holds every Secret in the clear and the keys of the cluster's own \
-         authorities: keep it like a root password.",
+        "wrote a backup of cluster {} at revision {} to {path} ({})\nIt contains every Secret and the \
+         cluster's CA keys unencrypted. Protect it like a root password.",
         taken.cluster,
         taken.revision,
         HumanBytes(length)

@@ -12,10 +12,10 @@ use crate::chaos::{Chaos, Fault, Kind, Target, forwarder, same};
 use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::{Output, age, table};
 
-/// What is said where no fault is on.
-const NOTHING: &str = "nothing is broken";
+/// The message for a cluster with no active faults.
+const NOTHING: &str = "no active faults";
 
-/// Carries out a command that breaks or mends.
+/// Runs a `mesh chaos` subcommand.
 pub(crate) async fn run(command: ChaosCommand) -> Result<()> {
     match command {
         ChaosCommand::Fault(command) => {
@@ -41,7 +41,7 @@ async fn make(kind: Kind, at: Where) -> Result<()> {
     let since = unix_now();
     let until = at.period.map(|period| since.saturating_add(i64::try_from(period.as_secs()).unwrap_or(i64::MAX)));
     let fault = Fault { node: chaos.target().name_of(&at.node)?, kind: named(kind, &chaos)?, since, until };
-    // Listened to first: from here on an interruption heals.
+    // Install the signal handlers first, so that Ctrl-C always heals the fault.
     let ends = at.period.map(|period| Ok::<_, anyhow::Error>((period, interruption()?))).transpose()?;
     let begun = chaos.begin(&fault);
     if begun.is_err() {
@@ -57,7 +57,7 @@ async fn make(kind: Kind, at: Where) -> Result<()> {
     };
     output.tell(
         &with_both_names(&fault, fields::CHAOS)?,
-        format_args!("{}: {} for {period:?}; Ctrl-C heals it now", fault.node, fault.kind),
+        format_args!("{}: {} for {period:?}; press Ctrl-C to heal it early", fault.node, fault.kind),
     )?;
     tokio::select! {
         () = sleep(period) => {}
@@ -70,7 +70,7 @@ async fn make(kind: Kind, at: Where) -> Result<()> {
     Ok(())
 }
 
-/// With the full names of nodes.
+/// Expands node numbers in the fault to full names.
 fn named(mut kind: Kind, chaos: &Chaos) -> Result<Kind> {
     if let Kind::Partition(cut) | Kind::Loss { cut, .. } | Kind::Delay { cut, .. } | Kind::Bandwidth { cut, .. } =
         &mut kind
@@ -104,5 +104,5 @@ fn status(chaos: &Chaos, output: Output) -> Result<()> {
         let left = fault.until.map_or("`mesh chaos heal`".into(), |until| age(until - now));
         vec![fault.node.clone(), fault.kind.to_string(), age(now - fault.since), left]
     });
-    output.tell(&with_both_names(&faults, fields::CHAOS)?, table(&["NODE", "FAULT", "SINCE", "LASTS"], rows))
+    output.tell(&with_both_names(&faults, fields::CHAOS)?, table(&["NODE", "FAULT", "AGE", "ENDS"], rows))
 }

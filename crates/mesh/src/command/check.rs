@@ -1,4 +1,4 @@
-//! `mesh check [--pre]`: one line for each thing that was looked at; fails where one of them does.
+//! `mesh check [--pre]`: prints one line per check, and fails if any check fails.
 
 use std::time::Duration;
 
@@ -13,20 +13,20 @@ use crate::config;
 use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::{Output, colours, painted, table};
 
-/// How long the running node may take: its members' answers take seconds where they do not come.
+/// How long the node may take to collect diagnostics. Probes of unreachable members take several seconds to time out.
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
-/// On a terminal.
+/// The ANSI color of each state.
 const COLOURS: [(&str, u8); 3] = [("ok", 32), ("warn", 33), ("FAIL", 31)];
 
-/// Looks at the running node, or at the machine before it becomes one.
+/// Checks the running node, or runs the preflight checks if there is no node yet.
 pub(crate) async fn run(before: bool, output: Output, node: &NodeArgs) -> Result<()> {
     let config = config::load(node)?;
-    // A member that is down is asked for all the same: who starts it again is told so.
+    // A stopped member does not get the preflight checks: the user should see that it is not running.
     let is_none = !config.data_dir.join(MEMBERSHIP).exists() && !client::running(&config.data_dir).await?;
     let findings = if before || is_none {
         if !before {
-            eprintln!("No node is here yet: this is how the machine is before it becomes one (--pre).");
+            eprintln!("There is no node on this machine yet. Running the preflight checks (--pre).");
         }
         pre::before(&config)
     } else {
@@ -41,7 +41,7 @@ pub(crate) async fn run(before: bool, output: Output, node: &NodeArgs) -> Result
     Ok(())
 }
 
-/// A line for each, and one for what helps.
+/// Renders a table with one row per check, followed by its suggested fix.
 pub(super) fn shown(findings: &[Finding]) -> String {
     let word = |state| match state {
         State::Ok => "ok",
@@ -54,7 +54,7 @@ pub(super) fn shown(findings: &[Finding]) -> String {
             (!verdict.remedy.is_empty()).then(|| vec![String::new(), String::new(), format!("-> {}", verdict.remedy)]);
         std::iter::once(line).chain(remedy)
     });
-    let text = table(&["STATE", "CHECK", "FOUND"], rows);
+    let text = table(&["STATE", "CHECK", "RESULT"], rows);
     if !colours() {
         return text;
     }

@@ -1,4 +1,4 @@
-//! The command line told to others: `mesh completion` to shells, `mesh manual` to `man`.
+//! `mesh completion` and `mesh manual`: generate shell completions and man pages.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use clap_complete::Shell;
 
 use crate::cli::Cli;
 
-/// Prints the script for this shell.
+/// Prints the completion script for a shell.
 pub(crate) fn complete(shell: Shell) -> Result<()> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "mesh", &mut script);
@@ -16,7 +16,7 @@ pub(crate) fn complete(shell: Shell) -> Result<()> {
     Ok(())
 }
 
-/// Writes a page for each command into this folder.
+/// Writes one man page per command into `dir`.
 pub(crate) fn manual(folder: &Path) -> Result<()> {
     clap_mangen::generate_to(Cli::command(), folder).with_context(|| format!("cannot write to {}", folder.display()))
 }
@@ -42,8 +42,8 @@ mod tests {
     }
 
     #[test]
-    fn each_command_has_its_page() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn generates_man_page_per_command() {
+        let folder = tempfile::tempdir().expect("a directory");
         manual(folder.path()).expect("written");
         let page = std::fs::read_to_string(folder.path().join("mesh-token-create.1")).expect("a page");
         assert!(page.contains("\\-\\-ttl"), "{page}");

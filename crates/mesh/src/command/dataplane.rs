@@ -1,4 +1,4 @@
-//! `mesh dataplane`: this process is the node's data plane until a signal or the control process ends it.
+//! `mesh dataplane`: runs the node's data plane until a signal or the control process stops it.
 
 use actors::dataplane::{Process, Settings};
 use anyhow::Result;
@@ -9,25 +9,27 @@ use tracing::debug;
 
 use crate::cli::Here;
 
-/// Threads beside the overlay's own: the data plane waits for the kernel most of the time.
+/// Runtime threads, in addition to the overlay's own. The data plane mostly waits for the kernel.
 const THREADS: usize = 2;
 
-/// Packets go before most of what the machine computes; others still keep a quarter of each core, whatever pods send.
+/// The autogroup nice value. It prioritizes packet forwarding, but leaves other processes a quarter of each core
+/// however much pods send.
 const NICE: &str = "-5";
 
-/// Exit status after `mesh down`, so that systemd leaves it at that (see `packaging/mesh-dataplane.service`).
+/// The exit status after `mesh down`, which tells systemd not to restart the unit. See
+/// `packaging/mesh-dataplane.service`.
 const REMOVED: i32 = 4;
 
-/// How pods' packets travel between nodes.
+/// How the overlay sends pod packets between nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Packets {
-    /// Many at once through kernel and network card, where that works
+    /// Send packets in batches, using segmentation offload where it is available
     #[default]
     #[value(name = "gso", alias = "joined")]
     Joined,
-    /// One by one
+    /// Send each packet separately
     Single,
-    /// As QUIC datagrams, which is slow
+    /// Send packets as QUIC datagrams. This is slow
     #[value(name = "quic", alias = "datagrams")]
     Datagrams,
 }
@@ -53,12 +55,12 @@ impl From<Packets> for Carriage {
 
 /// Runs the data plane.
 pub(crate) fn run(here: Here, by_node: bool, packets: Packets) -> Result<()> {
-    // The only provider in the binary; a second install can only mean that it is there.
+    // This is the only provider in the binary, so an error only means that it is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    // A session of its own: what ends the terminal, or the process that started this one, is not meant for it.
+    // Start a new session, so that signals for the terminal or the parent process do not reach the data plane.
     match nix::unistd::setsid() {
         Ok(_) => go_first(),
-        Err(error) => debug!(%error, "it leads its process group already"),
+        Err(error) => debug!(%error, "cannot start a new session; the process already leads its process group"),
     }
     let runtime = super::long("dataplane", Some(THREADS))?;
     let system = ActorSystem::open(&runtime)?;
@@ -69,17 +71,17 @@ pub(crate) fn run(here: Here, by_node: bool, packets: Packets) -> Result<()> {
     Ok(())
 }
 
-/// Where the kernel shares processors among sessions (sched(7), "autogroup"), this one comes before others.
+/// Raises this session's CPU priority, if the kernel schedules by session. See "autogroup" in sched(7).
 fn go_first() {
     if let Err(error) = std::fs::write("/proc/self/autogroup", NICE) {
-        debug!(%error, "sessions are all alike");
+        debug!(%error, "cannot raise the autogroup priority");
     }
 }
 
-/// Tells whether the node is to run no data plane any more.
+/// Runs until stopped. Returns whether the data plane should stay down.
 async fn serve(system: &ActorSystem, here: Here, by_node: bool, carriage: Carriage) -> Result<bool> {
     let mut ends = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    // Both may be given relative to where this was started.
+    // Both directories may be relative to the working directory.
     let settings =
         Settings { data_dir: std::path::absolute(here.data_dir)?, state_dir: std::path::absolute(here.state_dir)? };
     let process = Process::start(system, settings, by_node, carriage).await?;

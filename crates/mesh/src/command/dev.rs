@@ -14,16 +14,16 @@ use crate::text::{Output, table};
 
 use super::kubeconfig::print;
 
-/// How long a node may take to be ready on a busy machine.
+/// How long a node may take to become ready on a busy machine.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long a node may take to tell its state: one that is paused never does.
+/// How long a node may take to return its status. A paused node never responds.
 const TELL_LIMIT: Duration = Duration::from_secs(5);
 
-/// Lines of a log that are shown when a node does not come up.
+/// How many log lines to show when a node fails to start.
 const SHOWN_LINES: usize = 12;
 
-/// Carries out a command about sandboxes.
+/// Runs a `mesh dev` subcommand.
 pub(crate) async fn run(command: DevCommand) -> Result<()> {
     match command {
         DevCommand::Up { nodes, config, dual_stack, name } => {
@@ -50,12 +50,12 @@ async fn up(sandbox: &Sandbox, output: Output) -> Result<()> {
     let started = Instant::now();
     sandbox.wire()?;
     let mut nodes = sandbox.nodes();
-    let first = nodes.next().context("a sandbox has a node")?;
+    let first = nodes.next().context("the cluster has no nodes")?;
     first.start(None)?;
-    // A founder is ready by itself; one that restarts may need the others first.
+    // The first node of a new cluster becomes ready alone. After a restart it may need the others for a quorum.
     if !nodes.clone().any(|node| node.is_member()) {
         ready(first).await?;
-        tick("node-1 founded the cluster", started);
+        tick("node-1 created the cluster", started);
     }
     let line = join_line(sandbox, first).await;
     for node in nodes.clone() {
@@ -75,7 +75,7 @@ async fn up(sandbox: &Sandbox, output: Output) -> Result<()> {
     output.tell(&told, format_args!("\n  export KUBECONFIG={}", sandbox.kubeconfig().display()))
 }
 
-/// The line that joins another node; only needed where one is no member yet.
+/// Returns a `mesh join` command line, or an empty string if every node is already a member.
 async fn join_line(sandbox: &Sandbox, first: Node<'_>) -> Result<String> {
     if sandbox.nodes().all(|node| node.is_member()) {
         return Ok(String::new());
@@ -83,7 +83,7 @@ async fn join_line(sandbox: &Sandbox, first: Node<'_>) -> Result<String> {
     ready(first).await?;
     let request = Request::CreateToken { ttl_seconds: READY_LIMIT.as_secs().try_into()?, once: false };
     let mut last = anyhow!("{} has no members", sandbox.name);
-    // Any voter makes it, and the first need not be one.
+    // Only a voter can create a token, and the first node may not be one.
     for node in sandbox.nodes().filter(Node::is_member) {
         match client::ask(&node.data_dir(), &request).await {
             Ok(line) => return Ok(line),
@@ -148,12 +148,12 @@ async fn told(node: Node<'_>) -> String {
     match client::ask_for::<Status>(&node.data_dir(), &request, TELL_LIMIT).await {
         Ok(Status { why_not_ready: Some(why), .. }) => format!("not ready: {why}"),
         Ok(_) => "ready".into(),
-        Err(_) if node.process(Part::Mesh).is_ok_and(|pid| pid.is_some()) => "does not answer".into(),
+        Err(_) if node.process(Part::Mesh).is_ok_and(|pid| pid.is_some()) => "not responding".into(),
         Err(_) => "down".into(),
     }
 }
 
-/// From the node that was asked for, else from the first that answers.
+/// Returns a kubeconfig that points at `node`, or else at the first running node.
 async fn kubeconfig(sandbox: &Sandbox, node: Option<&str>) -> Result<String> {
     let nodes: Vec<Node<'_>> = match node {
         Some(name) => vec![sandbox.node(name)?],
@@ -161,11 +161,11 @@ async fn kubeconfig(sandbox: &Sandbox, node: Option<&str>) -> Result<String> {
     };
     let mut last = anyhow!("{} has no nodes", sandbox.name);
     for node in &nodes {
-        // Any voter knows how to make it; the server it names is the node that was asked for.
+        // Any voter can issue the kubeconfig. The server URL still points at the requested node.
         for teller in std::iter::once(*node).chain(sandbox.nodes()) {
             let server = Some(format!("https://{}:6443", node.address()));
             if node.process(Part::Mesh)?.is_none() {
-                last = anyhow!("{} does not run: `mesh dev start {}`", node.name(), node.name());
+                last = anyhow!("{} is not running: start it with `mesh dev start {}`", node.name(), node.name());
                 break;
             }
             match client::ask(&teller.data_dir(), &Request::Kubeconfig { server }).await {
@@ -191,14 +191,15 @@ async fn start(sandbox: &Sandbox, node: Node<'_>, output: Output) -> Result<()> 
     node.start(None)?;
     let waits = !mostly_up(sandbox)?;
     let state = match waits {
-        true => "runs, and waits for others: most nodes are down",
+        true => "is running and waiting for a quorum, because most nodes are down",
         false => ready(node).await.map(|_| "is ready")?,
     };
     let words = format!("{} {state} ({}, {:.1} s)", node.name(), node.address(), started.elapsed().as_secs_f32());
     output.tell(&json!({ "name": node.name(), "address": node.address(), "ready": !waits }), words)
 }
 
-/// Whether more than half of the members run: without them there may be no quorum, and nobody is ready.
+/// Returns whether more than half of the members are running. Otherwise there may be no quorum, and no node becomes
+/// ready.
 fn mostly_up(sandbox: &Sandbox) -> Result<bool> {
     let members: Vec<Node<'_>> = sandbox.nodes().filter(Node::is_member).collect();
     let up = members.iter().map(|node| Ok(node.process(Part::Mesh)?.is_some())).collect::<Result<Vec<bool>>>()?;
@@ -212,10 +213,10 @@ fn down(names: &[String], output: Output) -> Result<()> {
             Ok(sandbox) => {
                 let killed = sandbox.remove()?;
                 told.push(json!({ "name": name, "killed": killed }));
-                words.push(format!("{name}: {killed} processes killed, all it kept is removed"));
+                words.push(format!("{name}: {killed} processes killed, all data removed"));
             }
             Err(error) if Sandbox::is_there(name) => return Err(error),
-            Err(_) => words.push(format!("{name}: nothing there")),
+            Err(_) => words.push(format!("{name}: no such cluster")),
         }
     }
     output.tell(&told, words.join("\n"))

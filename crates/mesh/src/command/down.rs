@@ -1,4 +1,4 @@
-//! `mesh down`: ends the control process, then the data plane. What does not run is as good.
+//! `mesh down`: stops the control process, then the data plane. Succeeds if they are already stopped.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,24 +14,24 @@ use crate::cli::Here;
 use crate::places::Places;
 use crate::text::Output;
 
-/// How long the control process may take: requests drain, then leadership is handed over.
+/// How long the control process may take to drain requests and transfer leadership.
 const PATIENCE: Duration = Duration::from_secs(45);
 
-/// Between two looks for a process that is ending; it is not our child, so there is no event to wait for.
+/// How often to poll for the process's exit. It is not a child of this process, so it cannot be waited for.
 const LOOK_PERIOD: Duration = Duration::from_millis(20);
 
-/// Ends both.
+/// Stops both processes.
 pub(crate) async fn run(output: Output, here: Here) -> Result<()> {
     let mut state_dir = here.state_dir;
-    // A data plane that runs here may be that of another node.
+    // If this node runs no pods, a data plane on this machine belongs to another node.
     let runs_pods = Places::find(&here.data_dir).is_none_or(|places| places.containerd.is_some());
     let mut name = None;
     let mut words = match halt(&here.data_dir).await? {
         Some(down) => {
             state_dir = down.state_dir;
-            format!("node {} is down; it stays a member", name.insert(down.name))
+            format!("node {} is down; it is still a member of the cluster", name.insert(down.name))
         }
-        None => format!("mesh does not run at {}", here.data_dir.display()),
+        None => format!("mesh is not running at {}", here.data_dir.display()),
     };
     let dataplane = runs_pods && end_dataplane(&state_dir).await?;
     if dataplane {
@@ -40,7 +40,7 @@ pub(crate) async fn run(output: Output, here: Here) -> Result<()> {
     output.tell(&json!({ "name": name, "dataplane": dataplane }), words)
 }
 
-/// Ends the control process, if it runs.
+/// Stops the control process, if it is running.
 pub(super) async fn halt(data_dir: &Path) -> Result<Option<Down>> {
     if !client::running(data_dir).await? {
         return Ok(None);
@@ -50,7 +50,7 @@ pub(super) async fn halt(data_dir: &Path) -> Result<Option<Down>> {
     Ok(Some(down))
 }
 
-/// Ends the data plane and takes away what it put into the kernel; whether there was one.
+/// Stops the data plane and removes its kernel state. Returns whether it was running.
 pub(super) async fn end_dataplane(state_dir: &Path) -> Result<bool> {
     match connect(state_dir, build()).await {
         Ok(link) => {
@@ -62,19 +62,19 @@ pub(super) async fn end_dataplane(state_dir: &Path) -> Result<bool> {
     }
 }
 
-/// Whether a process runs. One that has ended may be listed for as long as its parent does not ask for its exit code.
+/// Returns whether a process is running. A zombie stays in `/proc` until its parent reaps it, and does not count.
 fn runs(pid: u32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"));
-    // The name in front may hold anything.
+    // The command name comes before the state and may contain any character.
     stat.is_ok_and(|stat| stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with(['Z', 'X'])))
 }
 
-/// Waits for the end of a process that was told to.
+/// Waits for a process to exit.
 pub(super) async fn ended(pid: u32) -> Result<()> {
     let deadline = Instant::now() + PATIENCE;
     while runs(pid) {
         if Instant::now() >= deadline {
-            bail!("mesh (process {pid}) was told to end and still runs after {PATIENCE:?}");
+            bail!("mesh (process {pid}) is still running {PATIENCE:?} after it was asked to stop");
         }
         sleep(LOOK_PERIOD).await;
     }

@@ -1,4 +1,4 @@
-//! `mesh events`: what happened, also longer ago than the cluster's state tells.
+//! `mesh events`: lists events, including those that have expired from the API.
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -10,41 +10,42 @@ use crate::text::{Output, age, printable, table};
 
 const HEADER: [&str; 6] = ["NAMESPACE", "LAST SEEN", "TYPE", "REASON", "OBJECT", "MESSAGE"];
 
-/// Which events `mesh events` prints.
+/// The filters of `mesh events`.
 #[derive(Debug, Args)]
 pub(crate) struct EventsArgs {
-    /// Only what happened to this object, as kubectl names it: `pod/web-1`, `deploy/web`
+    /// Show only events for this object, such as `pod/web-1` or `deploy/web`
     #[arg(value_name = "KIND/NAME")]
     pub(crate) object: Option<String>,
-    /// Of this namespace [default: that of the kubeconfig]
+    /// Namespace [default: the kubeconfig's namespace]
     #[arg(short, long)]
     pub(crate) namespace: Option<String>,
-    /// Of all namespaces whose events you may list
+    /// Show events from all namespaces in which you may list them
     #[arg(short = 'A', long, conflicts_with = "namespace")]
     pub(crate) all_namespaces: bool,
-    /// Only Normal ones, or only each Warning
+    /// Show only events of this type: Normal or Warning
     #[arg(long = "type", value_name = "TYPE")]
     pub(crate) of_type: Option<String>,
-    /// Only with this reason, such as BackOff
+    /// Show only events with this reason, such as BackOff
     #[arg(long)]
     pub(crate) reason: Option<String>,
-    /// From then on: how long ago, as 90s, 1h30m or 3d, or a time as 2026-01-02T15:04:05Z [default: 1d; with --tail: all that is kept]
+    /// Start time: a duration such as 90s, 1h30m or 3d, or a timestamp such as 2026-01-02T15:04:05Z [default: 1d, or
+    /// all retained events with --tail]
     #[arg(long)]
     pub(crate) since: Option<String>,
-    /// Until then, told as --since
+    /// End time, in the same format as --since
     #[arg(long, conflicts_with = "follow")]
     pub(crate) until: Option<String>,
-    /// Only so many of the newest, 10000 at most
+    /// Show only this many of the newest events, up to 10000
     #[arg(long, value_name = "EVENTS")]
     pub(crate) tail: Option<u32>,
-    /// Go on with what happens from now on
+    /// Keep printing new events as they occur
     #[arg(short, long)]
     pub(crate) follow: bool,
     #[command(flatten)]
     pub(crate) reader: ReaderArgs,
 }
 
-/// Prints events; those that are followed as they come.
+/// Prints the events. With `--follow`, prints each as it arrives.
 pub(crate) async fn run(args: EventsArgs) -> Result<()> {
     let server = server(&args.reader).await?;
     let path = path(&args, &server.namespace)?;
@@ -53,7 +54,7 @@ pub(crate) async fn run(args: EventsArgs) -> Result<()> {
         let events: Vec<Value> = lines.iter().filter_map(|line| told(line)).collect();
         match args.reader.ask.output {
             Output::Json => events.iter().for_each(|event| println!("{}", printable(&event.to_string()))),
-            // Nobody knows how wide those are that come.
+            // The widths of future rows are unknown, so use fixed columns.
             Output::Table if args.follow => {
                 let header = (!std::mem::replace(&mut is_begun, true)).then(|| HEADER.map(ToOwned::to_owned));
                 let rows = header.into_iter().chain(events.iter().map(|event| row(event, clock::now())));
@@ -72,7 +73,7 @@ pub(crate) async fn run(args: EventsArgs) -> Result<()> {
     Ok(())
 }
 
-/// An event; what is to be told of the answer goes to standard error.
+/// Parses one response line into an event. Prints a warning line to standard error instead.
 fn told(line: &[u8]) -> Option<Value> {
     let entry: Value = serde_json::from_slice(line).ok()?;
     if let Some(warning) = entry["warning"].as_str() {
@@ -86,7 +87,7 @@ fn path(args: &EventsArgs, namespace: &str) -> Result<String> {
     let object = match args.object.as_deref().map(|object| object.split_once('/')) {
         None => None,
         Some(Some((kind, name))) if !kind.is_empty() && !name.is_empty() => Some((kind, name)),
-        Some(_) => bail!("an object is named by its kind and its name: pod/web-1"),
+        Some(_) => bail!("expected an object as KIND/NAME, such as pod/web-1"),
     };
     let namespace = args.namespace.as_deref().unwrap_or(namespace);
     let (tail, follow) = (args.tail.map(|tail| tail.to_string()), args.follow.then_some("true"));
@@ -111,7 +112,7 @@ fn print(events: &[Value], namespaces: bool) {
     println!("{}", table(&HEADER[skipped..], rows));
 }
 
-/// Columns that fit most events.
+/// Formats a row with fixed column widths that fit most events.
 fn fixed(row: &[String]) -> String {
     let width = |left: usize| [0, 40, 18, 8, 22, 16][left.min(5)];
     let cells = row.iter().enumerate().map(|(at, cell)| format!("{cell:0$}", width(row.len() - 1 - at)));
@@ -151,7 +152,7 @@ mod tests {
     use crate::cli::{Cli, Command};
 
     #[test]
-    fn the_question_is_that_of_the_command_line() {
+    fn builds_query_from_flags() {
         let check = |line: &str, expect: &str| {
             let Command::Events(args) = Cli::parse_from(line.split(' ')).command else { panic!("{line}") };
             let path = path(&args, "mine").unwrap_or_else(|error| error.to_string());
@@ -163,11 +164,11 @@ mod tests {
             "namespace=shop&kind=pod&name=web-1&type=Warning&since=3d",
         );
         check("mesh events -A --reason BackOff --tail 5 -f", "reason=BackOff&limit=5&follow=true");
-        check("mesh events web-1", "an object is named by its kind and its name: pod/web-1");
+        check("mesh events web-1", "expected an object as KIND/NAME, such as pod/web-1");
     }
 
     #[test]
-    fn events_are_told_as_kubectl_does() {
+    fn formats_events_like_kubectl() {
         let now = "2026-01-02T00:00:00Z".parse().expect("a time");
         let event = json!({
             "metadata": { "namespace": "shop" }, "involvedObject": { "kind": "Pod", "name": "web" }, "type": "Warning",

@@ -13,20 +13,20 @@ use crate::admin::{Request, client};
 use crate::cli::{Ask, At};
 use crate::text::table;
 
-/// How long one archive may take: 20 GiB on a disk of 20 MiB/s.
+/// Timeout for importing one archive. Allows 20 GiB at 20 MiB/s.
 const IMPORT_LIMIT: Duration = Duration::from_secs(1200);
 
-/// Between two frames of what shows that work goes on.
+/// The spinner's frame interval.
 const TICK: Duration = Duration::from_millis(120);
 
-/// Digits of a digest that people compare.
+/// How many characters of a digest are shown.
 const SHORT_DIGEST: usize = "sha256:".len() + 12;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ImageCommand {
-    /// Take the images of archives, as `docker save` and OCI tools write them
+    /// Import images from archives written by `docker save` or by OCI tools
     Import {
-        /// Tar files; layers may be compressed
+        /// Tar archives. Their layers may be compressed
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
         #[command(flatten)]
@@ -37,9 +37,9 @@ pub(crate) enum ImageCommand {
         #[command(flatten)]
         ask: Ask,
     },
-    /// Forget images; containers made from them stay
+    /// Remove images. Existing containers are not affected
     Remove {
-        /// Names, as `mesh image list` shows them or shorter
+        /// Image names, as shown by `mesh image list` or in short form
         #[arg(required = true, value_name = "IMAGE")]
         references: Vec<String>,
         #[command(flatten)]
@@ -47,7 +47,7 @@ pub(crate) enum ImageCommand {
     },
 }
 
-/// Carries out an image command.
+/// Runs a `mesh image` subcommand.
 pub(crate) async fn run(command: ImageCommand) -> Result<()> {
     match command {
         ImageCommand::Import { files, ask: Ask { output, at } } => {
@@ -73,17 +73,17 @@ pub(crate) async fn run(command: ImageCommand) -> Result<()> {
     }
 }
 
-/// The node reads the file itself: it gets the whole path.
+/// Imports one archive. The node opens the file itself, so it needs the absolute path.
 async fn import(file: &Path, at: &At) -> Result<Vec<Image>> {
     let path = file.canonicalize().with_context(|| file.display().to_string())?;
     let size = path.metadata().with_context(|| file.display().to_string())?.len();
     let shown = spinner(format!("importing {} ({})", file.display(), HumanBytes(size)));
     let imported = client::ask_for(&at.data_dir, &Request::ImportImages { path }, IMPORT_LIMIT).await;
     shown.finish_and_clear();
-    imported.with_context(|| format!("{} was not imported", file.display()))
+    imported.with_context(|| format!("failed to import {}", file.display()))
 }
 
-/// Shows at a terminal that work goes on, and since when; elsewhere nothing.
+/// Starts a spinner with the elapsed time. It is only drawn on a terminal.
 pub(super) fn spinner(message: String) -> ProgressBar {
     let style =
         ProgressStyle::with_template("{spinner} {msg} {elapsed}").unwrap_or_else(|_| ProgressStyle::default_spinner());

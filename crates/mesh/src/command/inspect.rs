@@ -1,4 +1,5 @@
-//! `mesh inspect POD --to WHAT:PORT`: which way a connection takes through policies, Services and tunnels; fails where something drops it.
+//! `mesh inspect POD --to TARGET:PORT`: traces a connection through network policies, Services and tunnels. Fails if it
+//! would be dropped.
 
 use std::time::Duration;
 
@@ -11,33 +12,33 @@ use crate::cli::Ask;
 use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::table;
 
-/// How long the running node may take: it reads the cluster's pods and policies.
+/// How long the node may take to read the cluster's pods and policies.
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
-/// A connection to follow.
+/// The connection to trace.
 #[derive(Debug, Args)]
 pub(crate) struct InspectArgs {
-    /// The pod that opens it; without a namespace, of `default`
+    /// The source pod. The namespace defaults to `default`
     #[arg(value_name = "NAMESPACE/POD")]
     pub(crate) pod: String,
-    /// What it asks: a Service, a pod or an address. A name without a namespace is looked for in the pod's own
+    /// The destination: a Service, a pod or an IP address, with a port. The namespace defaults to the source pod's
     #[arg(long, value_name = "[NAMESPACE/]NAME:PORT|ADDRESS:PORT")]
     pub(crate) to: String,
-    /// Over which protocol
+    /// The protocol of the connection
     #[arg(long, default_value = "tcp", value_parser = ["tcp", "udp", "sctp"])]
     pub(crate) protocol: String,
     #[command(flatten)]
     pub(crate) ask: Ask,
 }
 
-/// Asks the running node of this machine.
+/// Traces the connection on the local node and prints the result.
 pub(crate) async fn run(asked: InspectArgs) -> Result<()> {
     let InspectArgs { pod, to, protocol, ask: Ask { output, at } } = asked;
     let request = Request::Inspect { from: pod, to, protocol };
     let found: Inspected = client::ask_for(&at.data_dir, &request, ANSWER_LIMIT).await?;
     output.tell(&with_both_names(&found, fields::INSPECT)?, shown(&found))?;
     if !found.reached {
-        bail!("{} does not reach {}", found.from, found.to);
+        bail!("{} cannot reach {}", found.from, found.to);
     }
     Ok(())
 }
@@ -50,5 +51,5 @@ fn shown(found: &Inspected) -> String {
             vec![end, word.to_owned(), step.at.clone(), step.why.clone()]
         })
     });
-    table(&["TO", "STATE", "AT", "WHY"], rows)
+    table(&["TO", "STATE", "AT", "REASON"], rows)
 }

@@ -1,5 +1,6 @@
-//! Where `mesh join` takes its token from, and how it is kept from other users of the machine: they may read every process'
-//! arguments (proc(5), `cmdline`), and this one runs for months.
+//! Reads the token for `mesh join` and hides it from other local users.
+//!
+//! Any user can read a process's arguments (`cmdline` in proc(5)), and this process may run for months.
 
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
@@ -14,41 +15,41 @@ use net_cluster::Token;
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use tracing::warn;
 
-/// The variable that may hold a token.
+/// The environment variable that can hold the token.
 const VARIABLE: &str = "MESH_TOKEN";
 
-/// The flag that may.
+/// The flag that can hold the token.
 const FLAG: &str = "--token";
 
-/// Where a process finds its open files; also of a pipe whose other end is gone.
+/// The path prefix of this process's open files. It also works for a pipe whose write end is closed.
 const OPEN_FILES: &str = "/proc/self/fd/";
 
-/// Longest line looked at, in bytes: that which `mesh token create` prints has about 120.
+/// Maximum length of the token line in bytes. The line from `mesh token create` has about 120.
 const LINE_LIMIT: u64 = 4096;
 
-/// The token that was given, or is in a file (`-`: standard input). Where it was given in the open, the process begins anew
-/// without it.
+/// Returns the token from `file` (`-` is standard input) or from `given`. For a token given directly, first re-executes
+/// the process without it.
 pub(super) fn take(given: Option<&str>, file: Option<&Path>) -> Result<Token> {
     let text = match (file, given) {
         (Some(file), _) => read(file).with_context(|| format!("--token-file {}", file.display()))?,
         (None, Some(given)) => {
             let token: Token = given.trim().parse()?;
             let Err(error) = conceal(&token);
-            warn!(%error, "the token stays among this process' arguments, where every user of this machine can read it");
+            warn!(%error, "cannot remove the token from this process's arguments, so every local user can read it");
             return Ok(token);
         }
-        (None, None) => bail!("no token: give --token-file, --token or {VARIABLE}; `mesh token create` prints one"),
+        (None, None) => bail!("no join token: pass --token-file or --token, or set {VARIABLE}; create one with `mesh token create`"),
     };
     Ok(text.parse()?)
 }
 
-/// A file's first line: a token, or the whole line that `mesh token create` printed.
+/// Reads the token from a file's first line, which may be a whole `mesh join` command.
 fn read(path: &Path) -> Result<String> {
     if path == Path::new("-") {
         return token_in(std::io::stdin().lock());
     }
     let text = token_in(BufReader::new(File::open(path)?));
-    // Ours, from before this process began anew: what it starts must not inherit it.
+    // This is the pipe from before the re-exec. Close it, so that child processes do not inherit it.
     if let Some(open) = path.to_str().and_then(|path| path.strip_prefix(OPEN_FILES)).and_then(|open| open.parse().ok())
     {
         nix::unistd::close::<std::os::fd::RawFd>(open)?;
@@ -60,12 +61,12 @@ fn token_in(lines: impl BufRead) -> Result<String> {
     let mut line = String::new();
     lines.take(LINE_LIMIT).read_line(&mut line)?;
     let token = line.split_whitespace().last().map(str::to_owned);
-    ensure!(token.is_some(), "the first line is empty: it should be what `mesh token create` printed");
+    ensure!(token.is_some(), "the first line is empty; expected the output of `mesh token create`");
     Ok(token.unwrap_or_default())
 }
 
-/// Executes this program again, in the same process (so that who started it still knows it), with the token in a pipe.
-/// Returns only where that fails.
+/// Re-executes this binary with the token in a pipe. The process ID stays the same for the benefit of the parent.
+/// Returns only on failure.
 fn conceal(token: &Token) -> Result<Infallible> {
     let (reader, mut writer) = std::io::pipe()?;
     writeln!(writer, "{token}")?;
@@ -78,7 +79,7 @@ fn conceal(token: &Token) -> Result<Infallible> {
     Err(again.arg0(name).args(without_token(words, instead.into())).env_remove(VARIABLE).exec().into())
 }
 
-/// The arguments with another one in the token's place, or right behind the command.
+/// Returns the arguments without `--token`, and with `instead` inserted after `join`.
 fn without_token(words: impl Iterator<Item = OsString>, instead: OsString) -> Vec<OsString> {
     let (mut kept, mut words) = (Vec::new(), words);
     let mut behind_command = 0;
@@ -102,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_token_leaves_the_arguments_and_nothing_else_does() {
+    fn removes_only_the_token_from_arguments() {
         let rows = [
             ("join a:1 --token T --name n", "join X a:1 --name n"),
             ("--log info join --token=T a:1", "--log info join X a:1"),
@@ -116,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_found_in_the_line_that_was_printed_with_it() {
+    fn finds_token_in_join_command() {
         for text in ["T", "T\n", "  T \nmore", "mesh join 10.0.0.1:7443 --token T\n"] {
             assert_eq!(token_in(text.as_bytes()).unwrap(), "T", "{text:?}");
         }

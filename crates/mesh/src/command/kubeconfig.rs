@@ -19,14 +19,14 @@ pub(crate) async fn run(server: Option<String>, holder: HolderArgs, ask: &Ask) -
     print(&text, ask.output)
 }
 
-/// As it is, or the same as JSON, which kubectl reads, too.
+/// Prints a kubeconfig as YAML or as JSON. kubectl reads both.
 pub(super) fn print(text: &str, output: Output) -> Result<()> {
     output.tell(&parse(text)?, text.trim_end())
 }
 
-/// Refuses what is no address of an API server.
+/// Rejects a server URL that does not use HTTPS.
 pub(super) fn check_server(server: Option<&str>) -> Result<()> {
     let fits = server.is_none_or(|server| server.starts_with("https://"));
-    ensure!(fits, "--server {:?}: give https://HOST:PORT, the API speaks nothing else", server.unwrap_or_default());
+    ensure!(fits, "invalid --server {:?}: expected https://HOST:PORT", server.unwrap_or_default());
     Ok(())
 }

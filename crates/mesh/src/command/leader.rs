@@ -1,4 +1,4 @@
-//! `mesh leader move`: another voter leads, before this one's machine is worked on or since it is the slowest.
+//! `mesh leader move`: transfers Raft leadership, for example before maintenance or because the leader is slow.
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
@@ -7,22 +7,22 @@ use crate::admin::{Request, client};
 use crate::cli::LeaderCommand;
 use crate::legacy::json::{self as fields, with_both_names};
 
-/// Who leads now.
+/// The result of a leadership transfer.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Moved {
-    /// Its name.
+    /// The name of the current leader.
     pub(crate) leader: String,
-    /// Name of the one that led.
+    /// The name of the previous leader.
     pub(crate) former: String,
 }
 
-/// Asks the running node of this machine to see to it.
+/// Requests the transfer through the local node.
 pub(crate) async fn run(command: LeaderCommand) -> Result<()> {
     let LeaderCommand::Move { node, ask } = command;
     let moved: Moved = client::ask(&ask.at.data_dir, &Request::MoveLeader { node }).await?;
     let words = match moved.leader == moved.former {
-        true => format!("node {} leads already", moved.leader),
-        false => format!("node {} leads now, {} did before", moved.leader, moved.former),
+        true => format!("node {} is already the leader", moved.leader),
+        false => format!("node {} is now the leader (previously {})", moved.leader, moved.former),
     };
     ask.output.tell(&with_both_names(&moved, fields::LEADER)?, words)
 }

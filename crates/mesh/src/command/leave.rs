@@ -1,5 +1,6 @@
-//! `mesh leave`: this machine's pods go elsewhere, then it gives up its part. The flags and the order are those of
-//! `kubectl drain`; what is decided about pods is [`actors::drain`]'s.
+//! `mesh leave`: drains this node, then removes it from the cluster.
+//!
+//! The flags and the order of steps follow `kubectl drain`. `actors::drain` decides what happens to each pod.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -13,35 +14,35 @@ use tokio::time::{Instant, sleep};
 use crate::admin::{Request, client};
 use crate::cli::{Ask, DrainArgs};
 
-/// Between two looks at pods that end.
+/// How often to poll for terminating pods.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
 
-/// Before a budget that said no is asked again, as kubectl does.
+/// How long to wait before retrying an eviction that a disruption budget denied, as in kubectl.
 const RETRY_PERIOD: Duration = Duration::from_secs(5);
 
-/// One pass: a few rounds of evictions, each of which is tried several times by itself.
+/// Timeout for one drain pass, which runs several rounds of evictions with their own retries.
 const PASS_LIMIT: Duration = Duration::from_secs(600);
 
-/// Leaving itself, and the pods that end with the node.
+/// Timeout for leaving the cluster and stopping the remaining pods.
 const LEAVE_LIMIT: Duration = Duration::from_secs(90);
 
-/// Leaves, and says so.
+/// Leaves the cluster and prints the result.
 pub(crate) async fn run(args: &DrainArgs, ask: &Ask) -> Result<()> {
     let (data_dir, name) = (&ask.at.data_dir, leave(args, &ask.at.data_dir).await?);
-    let words = format!("node {name} has left the cluster; it ends now, and leaves {} empty", data_dir.display());
+    let words = format!("node {name} has left the cluster; it will now stop and empty {}", data_dir.display());
     ask.output.tell(&json!({ "name": name }), words)
 }
 
-/// Empties the node and gives up its part; the running process ends itself afterwards. Its name.
+/// Drains the node and removes it from the cluster, after which the node exits by itself. Returns the node's name.
 pub(super) async fn leave(args: &DrainArgs, data_dir: &Path) -> Result<String> {
     if !args.no_drain {
         drain(args, data_dir, None).await?;
     }
-    eprintln!("leaving: handing on this node's part in the quorum");
+    eprintln!("leaving the cluster");
     client::ask_for(data_dir, &Request::Leave, LEAVE_LIMIT).await
 }
 
-/// Empties this node, or another member.
+/// Drains this node, or the member `node`.
 pub(super) async fn drain(args: &DrainArgs, data_dir: &Path, node: Option<&str>) -> Result<()> {
     let options = Options { force: args.force, delete_emptydir_data: args.delete_emptydir_data };
     let deadline = match args.timeout {
@@ -55,7 +56,7 @@ pub(super) async fn drain(args: &DrainArgs, data_dir: &Path, node: Option<&str>)
     let mut progress = Progress::default();
     loop {
         let asked = client::ask_for(data_dir, &request, PASS_LIMIT).await;
-        let pass: Pass = asked.context("this node has not left, and its pods run on")?;
+        let pass: Pass = asked.context("this node has not left the cluster, and its pods are still running")?;
         progress.tell(&pass).iter().for_each(|line| eprintln!("{line}"));
         if pass.left.is_empty() {
             return Ok(());
@@ -63,8 +64,8 @@ pub(super) async fn drain(args: &DrainArgs, data_dir: &Path, node: Option<&str>)
         let pause = if pass.refused.is_empty() { LOOK_PERIOD } else { RETRY_PERIOD };
         if deadline.is_some_and(|deadline| Instant::now() + pause > deadline) {
             bail!(
-                "this node has not left: after {} s there are still pods here: {}; it is cordoned: ask again, give \
-                 --no-drain to leave all the same, or `kubectl uncordon` it",
+                "this node has not left the cluster: after {} s these pods remain: {}; the node is cordoned, \
+                 so try again, pass --no-drain to leave anyway, or run `kubectl uncordon`",
                 args.timeout.unwrap_or_default(),
                 pass.left.join(", ")
             );
@@ -73,7 +74,7 @@ pub(super) async fn drain(args: &DrainArgs, data_dir: &Path, node: Option<&str>)
     }
 }
 
-/// What was told already.
+/// Remembers which pods were already reported.
 #[derive(Debug, Default)]
 struct Progress {
     going: BTreeSet<String>,
@@ -81,15 +82,15 @@ struct Progress {
 }
 
 impl Progress {
-    /// A line for each pod about which there is news.
+    /// Returns one line for each pod whose state changed in this pass.
     fn tell(&mut self, pass: &Pass) -> Vec<String> {
         let left: BTreeSet<String> = pass.left.iter().cloned().collect();
         let skipped = pass.skipped.iter().filter(|(pod, _)| self.skipped.insert(pod.clone()));
-        let mut lines: Vec<String> = skipped.map(|(pod, why)| format!("pod {pod} ends with the node: {why}")).collect();
+        let mut lines: Vec<String> = skipped.map(|(pod, why)| format!("pod {pod} will stop with the node: {why}")).collect();
         lines.extend(self.going.difference(&left).map(|pod| format!("pod {pod} evicted")));
         lines.extend(pass.evicted.iter().map(|pod| format!("evicting pod {pod}")));
         let refused = pass.refused.iter();
-        lines.extend(refused.map(|(pod, why)| format!("pod {pod} stays for now, next try in {RETRY_PERIOD:?}: {why}")));
+        lines.extend(refused.map(|(pod, why)| format!("cannot evict pod {pod}, retrying in {RETRY_PERIOD:?}: {why}")));
         self.going = left;
         lines
     }
@@ -100,14 +101,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_pod_is_told_of_when_something_becomes_of_it() {
+    fn reports_each_pod_when_its_state_changes() {
         let text = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         let pair = |pod: &str| vec![(pod.to_owned(), "why".to_owned())];
         let mut progress = Progress::default();
         let first =
             Pass { evicted: text(&["n/a"]), refused: pair("n/b"), left: text(&["n/a", "n/b"]), skipped: pair("n/c") };
         let lines =
-            ["pod n/c ends with the node: why", "evicting pod n/a", "pod n/b stays for now, next try in 5s: why"];
+            ["pod n/c will stop with the node: why", "evicting pod n/a", "cannot evict pod n/b, retrying in 5s: why"];
         assert_eq!(progress.tell(&first), lines);
         let second = Pass { evicted: text(&["n/b"]), left: text(&["n/b"]), skipped: pair("n/c"), ..Pass::default() };
         assert_eq!(progress.tell(&second), ["pod n/a evicted", "evicting pod n/b"]);

@@ -1,4 +1,4 @@
-//! `mesh logs`: what containers wrote, on all nodes, those of pods that are gone included.
+//! `mesh logs`: searches container logs on all nodes, including those of deleted pods.
 
 use std::path::PathBuf;
 
@@ -12,68 +12,69 @@ use crate::cli::Ask;
 use crate::kubeconfig::{self, Server};
 use crate::text::{Output, colours, painted, printable};
 
-/// How long a certificate is good that this command gets for itself on a node.
+/// The lifetime of the certificate that this command requests from the local node when there is no kubeconfig.
 const CERTIFICATE_SECONDS: i64 = 3600;
 
-/// Colours of pods' names on a terminal: those that are read on light and dark ones.
+/// ANSI colors for pod names that are readable on both light and dark terminals.
 const COLOURS: [u8; 6] = [31, 32, 33, 34, 35, 36];
 
-/// Which lines `mesh logs` prints.
+/// The filters of `mesh logs`.
 #[derive(Debug, Args)]
 pub(crate) struct LogsArgs {
-    /// Labels of the pods, as kubectl takes them: `app=web,tier!=cache` [default: all pods]
+    /// Label selector for the pods, such as `app=web,tier!=cache` [default: all pods]
     pub(crate) selector: Option<String>,
-    /// Of this namespace [default: that of the kubeconfig]
+    /// Namespace [default: the kubeconfig's namespace]
     #[arg(short, long)]
     pub(crate) namespace: Option<String>,
-    /// Of all namespaces that you may read
+    /// Show logs from all namespaces that you may read
     #[arg(short = 'A', long, conflicts_with = "namespace")]
     pub(crate) all_namespaces: bool,
-    /// Only of the pod with this name
+    /// Show only logs of the pod with this name
     #[arg(long)]
     pub(crate) pod: Option<String>,
-    /// Only of containers with this name
+    /// Show only logs of containers with this name
     #[arg(short, long)]
     pub(crate) container: Option<String>,
-    /// Only of pods that ran on this node
+    /// Show only logs of pods that ran on this node
     #[arg(long)]
     pub(crate) node: Option<String>,
-    /// Only lines that match this regular expression; may be given more than once, and all have to match
+    /// Show only lines that match this regular expression. If repeated, all must match
     #[arg(long, value_name = "REGEX")]
     pub(crate) grep: Vec<String>,
-    /// From then on: how long ago, as 90s or 1h30m, or a time as 2026-01-02T15:04:05Z [default: 1h; with --tail: all that is kept]
+    /// Start time: a duration such as 90s or 1h30m, or a timestamp such as 2026-01-02T15:04:05Z [default: 1h, or all
+    /// retained logs with --tail]
     #[arg(long)]
     pub(crate) since: Option<String>,
-    /// Until then, told as --since
+    /// End time, in the same format as --since
     #[arg(long, conflicts_with = "follow")]
     pub(crate) until: Option<String>,
-    /// Only so many of the newest lines, 10000 at most
+    /// Show only this many of the newest lines, up to 10000
     #[arg(long, value_name = "LINES")]
     pub(crate) tail: Option<u32>,
-    /// Go on with what is written from now on, also by new pods
+    /// Keep printing new lines, including those of new pods
     #[arg(short, long)]
     pub(crate) follow: bool,
-    /// Put its time before each line
+    /// Prefix each line with its timestamp
     #[arg(long)]
     pub(crate) timestamps: bool,
     #[command(flatten)]
     pub(crate) reader: ReaderArgs,
 }
 
-/// Who asks, and whom.
+/// Selects the API server and the credentials.
 #[derive(Debug, Args)]
 pub(crate) struct ReaderArgs {
-    /// The kubeconfig to use [default: as kubectl; where there is none, this machine's node is asked]
+    /// Path of the kubeconfig [default: as for kubectl, or else credentials from the local node]
     #[arg(long, value_name = "FILE")]
     pub(crate) kubeconfig: Option<PathBuf>,
-    /// Its context to use [default: the current one]
+    /// The kubeconfig context to use [default: the current context]
     #[arg(long)]
     pub(crate) context: Option<String>,
     #[command(flatten)]
     pub(crate) ask: Ask,
 }
 
-/// Prints lines as they come.
+/// Prints log lines as they arrive.
 pub(crate) async fn run(args: LogsArgs) -> Result<()> {
     let server = server(&args.reader).await?;
     let style = Style {
@@ -87,11 +88,11 @@ pub(crate) async fn run(args: LogsArgs) -> Result<()> {
     lines(&server, &path, show).await
 }
 
-/// Gives the lines of an answer to `take`, as many at a time as have come.
+/// Streams the response and passes each batch of complete lines to `take`.
 pub(super) async fn lines(server: &Server, path: &str, mut take: impl FnMut(&[&[u8]])) -> Result<()> {
     let (mut body, mut waiting) = (server.get(path).await?.into_body(), Vec::new());
     while let Some(frame) = body.frame().await {
-        let Ok(bytes) = frame.context("the answer broke off")?.into_data() else { continue };
+        let Ok(bytes) = frame.context("the response was interrupted")?.into_data() else { continue };
         waiting.extend_from_slice(&bytes);
         let whole = waiting.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
         take(&waiting[..whole].split(|byte| *byte == b'\n').filter(|line| !line.is_empty()).collect::<Vec<_>>());
@@ -100,7 +101,7 @@ pub(super) async fn lines(server: &Server, path: &str, mut take: impl FnMut(&[&[
     Ok(())
 }
 
-/// By a kubeconfig, as kubectl; where there is none, by this machine's node.
+/// Finds the API server from a kubeconfig, as kubectl does. Without one, requests credentials from the local node.
 pub(super) async fn server(args: &ReaderArgs) -> Result<Server> {
     let files = args.kubeconfig.clone().map_or_else(kubeconfig::files, |file| vec![file]);
     if !files.is_empty() {
@@ -110,7 +111,7 @@ pub(super) async fn server(args: &ReaderArgs) -> Result<Server> {
     let request = Request::KubeconfigFor { server: None, user: None, groups: Vec::new(), ttl_seconds };
     let text: Result<String> = client::ask(&args.ask.at.data_dir, &request).await;
     let text = text.map_err(|error| {
-        anyhow!("there is no kubeconfig (KUBECONFIG, ~/.kube/config), and this machine's node gives none: {error:#}")
+        anyhow!("no kubeconfig found (KUBECONFIG, ~/.kube/config), and the local node cannot issue one: {error:#}")
     })?;
     Server::of(&kubeconfig::parse(&text)?, None)
 }
@@ -156,7 +157,7 @@ struct Style {
 }
 
 impl Style {
-    /// A line as it is printed. What is to be told of the answer goes to standard error.
+    /// Formats one response line. Prints a warning line to standard error instead.
     fn show(&self, line: &[u8]) -> Option<String> {
         let entry: Value = serde_json::from_slice(line).ok()?;
         if let Some(warning) = entry["warning"].as_str() {
@@ -188,7 +189,7 @@ mod tests {
     use crate::cli::{Cli, Command};
 
     #[test]
-    fn the_question_is_that_of_the_command_line() {
+    fn builds_query_from_flags() {
         let check = |line: &str, expect: &str| {
             let Command::Logs(args) = Cli::parse_from(line.split(' ')).command else { panic!("{line}") };
             assert_eq!(path(&args, "mine"), format!("/mesh/v1/logs?{expect}"), "{line}");
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_have_their_pod_in_front() {
+    fn prefixes_lines_with_pod_name() {
         let line = br#"{"time":"T","namespace":"n","pod":"p","container":"c","text":"hello"}"#;
         let plain = Style { json: false, namespaces: false, timestamps: false, colours: false };
         assert_eq!(plain.show(line).as_deref(), Some("p/c hello\n"));

@@ -1,4 +1,4 @@
-//! `mesh ping NODE`: how far another member is from this one, at both of its endpoints.
+//! `mesh ping NODE`: measures the round-trip time to a member's control and pod endpoints.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::chaos::storm::interruption;
 use crate::cli::Ask;
 use crate::text::Output;
 
-/// How long an answer may take; longer is lost.
+/// How long to wait for a reply before counting it as lost.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 
-/// What one endpoint answered, and how long each answer took.
+/// The number of probes sent to one endpoint, and the round-trip time of each reply.
 #[derive(Debug, Default, Serialize)]
 struct Tally {
     sent: u32,
@@ -29,12 +29,12 @@ impl Tally {
         self.micros.extend(sounding.as_ref().ok());
     }
 
-    /// As ping(8) sums up.
+    /// Formats a summary in the style of ping(8).
     fn line(&self, endpoint: &str) -> String {
         let answered = self.micros.len();
         let lost = f64::from(self.sent) - answered as f64;
         let loss = if self.sent == 0 { 0.0 } else { 100.0 * lost / f64::from(self.sent) };
-        let head = format!("{endpoint:7}  {} sent, {answered} answered, {loss:.0} % lost", self.sent);
+        let head = format!("{endpoint:7}  {} sent, {answered} received, {loss:.0} % lost", self.sent);
         let (Some(min), Some(max)) = (self.micros.iter().min(), self.micros.iter().max()) else { return head };
         let mean = self.micros.iter().sum::<u64>() / answered as u64;
         format!("{head}, min/avg/max {}/{}/{} ms", millis(*min), millis(mean), millis(*max))
@@ -45,7 +45,7 @@ fn millis(micros: u64) -> String {
     format!("{:.2}", micros as f64 / 1000.0)
 }
 
-/// Asks until `count` rounds are over or somebody interrupts; fails where an endpoint answered nothing.
+/// Pings for `count` rounds or until interrupted. Fails if an endpoint never replied.
 pub(crate) async fn run(node: &str, count: Option<u32>, interval: Duration, ask: &Ask) -> Result<()> {
     let (mut control, mut pods) = (Tally::default(), Tally::default());
     let people = ask.output == Output::Table;
@@ -79,7 +79,7 @@ fn head(pinged: &Pinged) -> String {
     let control = pinged.control_address.map_or("an unknown address".into(), |address| address.to_string());
     let pods = pinged
         .pods_address
-        .map_or("no pods' endpoint".into(), |(address, inner)| format!("pods at {address} with {inner} behind it"));
+        .map_or("no pod endpoint".into(), |(address, inner)| format!("pods at {address} (overlay address {inner})"));
     format!("PING {}: control at {control}, {pods}; both direct", pinged.name)
 }
 
@@ -100,7 +100,7 @@ fn sum_up(node: &str, control: &Tally, pods: &Tally, output: Output) -> Result<(
     output.tell(&told, format_args!("--- {node} ---\n{}", lines.join("\n")))?;
     let silent: Vec<_> = asked.iter().filter(|(_, tally)| tally.micros.is_empty()).map(|(name, _)| *name).collect();
     if !silent.is_empty() {
-        bail!("nothing came back from {node} ({}): is it running, and is UDP 7443 and 7444 open?", silent.join(", "));
+        bail!("no reply from {node} ({}): check that it is running and that UDP ports 7443 and 7444 are open", silent.join(", "));
     }
     Ok(())
 }
@@ -110,14 +110,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_summary_counts_what_was_lost_and_an_endpoint_that_is_silent_fails() {
+    fn summary_counts_losses_and_fails_on_unreachable_endpoint() {
         let mut tally = Tally::default();
         for sounding in [Ok(300), Err("no answer".into()), Ok(500), Ok(100)] {
             tally.count(&sounding);
         }
-        assert_eq!(tally.line("pods"), "pods     4 sent, 3 answered, 25 % lost, min/avg/max 0.10/0.30/0.50 ms");
+        assert_eq!(tally.line("pods"), "pods     4 sent, 3 received, 25 % lost, min/avg/max 0.10/0.30/0.50 ms");
         let silent = Tally { sent: 2, micros: Vec::new() };
-        assert_eq!(silent.line("control"), "control  2 sent, 0 answered, 100 % lost");
+        assert_eq!(silent.line("control"), "control  2 sent, 0 received, 100 % lost");
         assert!(sum_up("n", &tally, &Tally::default(), Output::Table).is_ok());
         assert!(sum_up("n", &tally, &silent, Output::Json).unwrap_err().to_string().contains("(pods)"));
     }

@@ -11,17 +11,18 @@ use crate::text::table;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PodRangeCommand {
-    /// Add one while the cluster runs. Nothing else in your network may have addresses of it; it cannot be taken back
+    /// Add a pod range to the running cluster. It must not overlap anything else in your network, and it cannot be
+    /// removed
     Add {
-        /// As 10.44.0.0/16
+        /// The range in CIDR notation, such as 10.44.0.0/16
         range: ipnet::IpNet,
-        /// Prefix length of one node's part: 17 to 30 [default: as the cluster was founded]
+        /// Prefix length of each node's pod CIDR, from 17 to 30 [default: the cluster's nodePrefix]
         #[arg(long)]
         node_prefix: Option<u8>,
         #[command(flatten)]
         ask: Ask,
     },
-    /// List them, and how many nodes have a part of each; on a voter
+    /// List the pod ranges and how many nodes use each. Run it on a voter
     List {
         #[command(flatten)]
         ask: Ask,
@@ -37,15 +38,16 @@ struct Row {
     nodes_max: u64,
 }
 
-/// Carries out one of them.
+/// Runs a `mesh pod-range` subcommand.
 pub(crate) async fn run(command: PodRangeCommand) -> Result<()> {
     match command {
         PodRangeCommand::Add { range, node_prefix, ask: Ask { output, at } } => {
             let () = client::ask(&at.data_dir, &Request::AddPodRange { range, node_prefix }).await?;
             let range = range.trunc();
             let words = format!(
-                "{range} added: nodes that join get their pods' addresses from it once others of its family are full; if it is the \
-                 first of its family, all nodes get a part now, and new pods an address of it besides"
+                "{range} added. New nodes use it once the other ranges of its IP family are full. If it is \
+                 the first range of its family, every node gets a pod CIDR from it now, and new pods become \
+                 dual-stack"
             );
             output.tell(&json!({ "range": range, "nodePrefix": node_prefix }), words)
         }
@@ -60,5 +62,5 @@ fn shown(ranges: &Value) -> Result<String> {
     let rows = Vec::<Row>::deserialize(ranges)?.into_iter();
     let rows =
         rows.map(|row| vec![row.range, format!("/{}", row.node_prefix), format!("{} of {}", row.nodes, row.nodes_max)]);
-    Ok(table(&["RANGE", "OF A NODE", "NODES"], rows))
+    Ok(table(&["RANGE", "NODE PREFIX", "NODES"], rows))
 }

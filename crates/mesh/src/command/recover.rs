@@ -1,4 +1,5 @@
-//! `mesh recover`: the survivor of lost disks goes on alone. Tells what may be lost, and asks, before it changes anything.
+//! `mesh recover`: rebuilds the cluster from one surviving disk. Explains what may be lost and asks for confirmation
+//! before it changes anything.
 
 use std::fmt::Write as _;
 use std::io::{BufRead, IsTerminal, Write as _};
@@ -10,12 +11,12 @@ use serde_json::json;
 use crate::cli::Ask;
 use crate::legacy::json::{self as fields, with_both_names};
 
-/// Longest answer that is read, in bytes: node names are shorter.
+/// Maximum length of the confirmation input, in bytes. Node names are shorter.
 const ANSWER_LIMIT: u64 = 1024;
 
-/// Asks, then recovers.
+/// Asks for confirmation, then recovers.
 pub(crate) fn run(sure: bool, ask: &Ask) -> Result<()> {
-    // The only provider in the binary; a second install can only mean that it is there.
+    // This is the only provider in the binary, so an error only means that it is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let survivor = Survivor::open(&ask.at.data_dir)?;
     eprint!("{}", warning(&survivor));
@@ -25,8 +26,8 @@ pub(crate) fn run(sure: bool, ask: &Ask) -> Result<()> {
     let name = survivor.name().to_owned();
     let recovered = survivor.recover()?;
     let words = format!(
-        "node {name} is the only voter of its cluster now, at revision {}\nstart it with `mesh up`; when all is well, \
-         delete {}",
+        "node {name} is now the only voter of its cluster, at revision {}\nstart it with `mesh up`; once the \
+         cluster is healthy, delete {}",
         recovered.revision,
         recovered.old.display()
     );
@@ -39,49 +40,51 @@ pub(crate) fn run(sure: bool, ask: &Ask) -> Result<()> {
     )
 }
 
-/// What a person must know before he says yes.
+/// Describes the consequences of the recovery.
 fn warning(survivor: &Survivor) -> String {
     let mut text = format!(
-        "WARNING: recovering cluster {} from the disk of node {} alone. This cannot be undone.\n\
-         - This disk has everything up to revision {}. What the other voters acknowledged without it is LOST, and nobody\n  \
-         can tell how much that is. Where the disk of another voter can be had, start that node instead of this.\n",
+        "WARNING: recovering cluster {} from the disk of node {} alone. This cannot be undone.\n- This disk \
+         has everything up to revision {}. Writes that the other voters acknowledged without it are LOST, \
+         and\n  their number is unknown. If another voter's disk is still available, start that node instead \
+         of recovering.\n",
         survivor.recovery().cluster.id,
         survivor.name(),
         survivor.revision(),
     );
     let mut add = |line: std::fmt::Arguments<'_>| {
-        let _ = writeln!(text, "- {line}"); // a string takes all
+        let _ = writeln!(text, "- {line}"); // Writing to a `String` cannot fail.
     };
     if survivor.unconfirmed() > 0 {
         add(format_args!(
-            "Its last {} entries may never have been acknowledged to anybody; they count as written from now on.",
+            "The last {} log entries may never have been acknowledged. They will be treated as committed.",
             survivor.unconfirmed()
         ));
     }
     if !survivor.voted() {
-        add(format_args!("This node did not vote: it may have been behind. A node that voted is the better choice."));
+        add(format_args!("This node was not a voter and may have been behind. Prefer recovering from a voter."));
     }
     if !survivor.has_secrets() {
         add(format_args!(
-            "It has no key to the cluster's secrets, which are made anew: every kubeconfig, ServiceAccount token and join \
-             token ENDS."
+            "This node lacks the cluster key, so new CAs and keys will be created. Every kubeconfig, \
+             ServiceAccount token and join token becomes INVALID."
         ));
     }
     for member in &survivor.recovery().forgotten {
         add(format_args!(
-            "Node {} ({}) is forgotten and refused for ever, also if its disk turns up; emptied, it can join anew.",
+            "Node {} ({}) is removed permanently, even if its disk is found later. With an empty data \
+             directory it can join as a new node.",
             member.name, member.id
         ));
     }
-    add(format_args!("If a quorum of the others still runs somewhere, there will be TWO clusters of this name."));
-    add(format_args!("Every client lists anew: revisions jump, and watches from before end with 410 Gone."));
+    add(format_args!("If a quorum of the other nodes is still running, there will be TWO clusters with this ID."));
+    add(format_args!("Every client must relist: revisions jump, and earlier watches fail with 410 Gone."));
     text
 }
 
-/// Takes the node's name for a yes.
+/// Asks the user to confirm by typing the node's name.
 fn confirm(name: &str) -> Result<()> {
-    ensure!(std::io::stdin().is_terminal(), "nothing was changed: say --yes-lose-data if this is what you want");
-    eprint!("To go on, type the name of this node: ");
+    ensure!(std::io::stdin().is_terminal(), "nothing was changed: pass --yes-lose-data to confirm");
+    eprint!("To continue, type the name of this node: ");
     std::io::stderr().flush()?;
     let mut answer = String::new();
     std::io::Read::take(std::io::stdin().lock(), ANSWER_LIMIT).read_line(&mut answer)?;

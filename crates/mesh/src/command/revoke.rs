@@ -10,14 +10,14 @@ use serde_json::{Value, json};
 use crate::admin::{Request, client};
 use crate::cli::Ask;
 
-/// Largest file looked at, in bytes; a kubeconfig has some thousand for each user.
+/// Maximum number of bytes read from the file. A kubeconfig has a few thousand per user.
 const FILE_LIMIT: u64 = 1 << 20;
 
-/// Ends a user's certificates, or those in a file.
+/// Revokes a user's certificates, or those in a file.
 pub(crate) async fn run(user: Option<String>, file: Option<&Path>, ask: &Ask) -> Result<()> {
     if let Some(user) = user {
         let () = client::ask(&ask.at.data_dir, &Request::RevokeUser { user: user.clone() }).await?;
-        let words = format!("all certificates that {user} has had until now are revoked");
+        let words = format!("all certificates issued to {user} so far are revoked");
         return ask.output.tell(&json!({ "users": [user], "all": true }), words);
     }
     let Some(file) = file else { return Ok(()) };
@@ -35,11 +35,11 @@ fn read(file: &Path) -> Result<Vec<Vec<u8>>> {
     let mut text = String::new();
     std::fs::File::open(file)?.take(FILE_LIMIT).read_to_string(&mut text)?;
     let found = certificates(&text);
-    ensure!(!found.is_empty(), "it holds no client certificate, neither as a kubeconfig nor in PEM");
+    ensure!(!found.is_empty(), "no client certificate found; expected a kubeconfig or a PEM file");
     Ok(found)
 }
 
-/// Client certificates of a kubeconfig's users, or those of a PEM file; in DER.
+/// Returns the DER-encoded client certificates in a kubeconfig or PEM file.
 fn certificates(text: &str) -> Vec<Vec<u8>> {
     let config: Value = serde_saphyr::from_str(text).unwrap_or_default();
     let users = config["users"].as_array().into_iter().flatten();

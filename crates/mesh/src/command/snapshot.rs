@@ -1,4 +1,4 @@
-//! `mesh snapshot`: this node's state goes to its disk now, before a restart or to free the log's room.
+//! `mesh snapshot`: writes a Raft snapshot now, to speed up a restart or to free the log's disk space.
 
 use std::time::Duration;
 
@@ -9,23 +9,23 @@ use crate::admin::{Request, client};
 use crate::cli::Ask;
 use crate::legacy::json::{self as fields, with_both_names};
 
-/// How long it may take: 8 GB on a disk that writes 20 MB/s, with room.
+/// Allows for 8 GB at 20 MB/s, with a margin.
 const LIMIT: Duration = Duration::from_secs(600);
 
-/// What was written.
+/// The snapshot that was written.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Written {
     /// The node's name.
     pub(crate) node: String,
-    /// The last entry of the log that is in it.
+    /// The index of the last log entry in the snapshot.
     pub(crate) entry: u64,
 }
 
-/// Asks the running node of this machine.
+/// Requests a snapshot from the local node.
 pub(crate) async fn run(ask: &Ask) -> Result<()> {
     let written: Written = client::ask_for(&ask.at.data_dir, &Request::Snapshot, LIMIT).await?;
     ask.output.tell(
         &with_both_names(&written, fields::SNAPSHOT)?,
-        format_args!("node {} has all up to entry {} in a snapshot", written.node, written.entry),
+        format_args!("node {} has a snapshot up to entry {}", written.node, written.entry),
     )
 }

@@ -1,4 +1,4 @@
-//! `mesh status`: one screen that tells how it is, and what helps where it is not well.
+//! `mesh status`: a one-screen summary of the node and the cluster, with suggested fixes for any problems.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::cli::Ask;
 use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::table;
 
-/// What programs get.
+/// The output of `-o json`.
 #[derive(Serialize)]
 struct Told<'a> {
     #[serde(flatten)]
@@ -26,14 +26,14 @@ struct Told<'a> {
     problems: &'a [Finding],
 }
 
-/// Prints the status; with `wait`, once the node is ready.
+/// Prints the status. With `wait`, first waits for the node to become ready.
 pub(crate) async fn run(wait: Option<u64>, ask: &Ask) -> Result<()> {
     let at = &ask.at;
     let request = Request::Status { wait_seconds: wait };
     let status: Status = match wait {
         Some(seconds) => {
             if !client::running(&at.data_dir).await? {
-                eprintln!("mesh does not run at {}; waiting {seconds} s for it", at.data_dir.display());
+                eprintln!("mesh is not running at {}; waiting up to {seconds} s for it", at.data_dir.display());
             }
             client::ask_within(&at.data_dir, &request, Duration::from_secs(seconds)).await?
         }
@@ -61,22 +61,22 @@ pub(crate) async fn run(wait: Option<u64>, ask: &Ask) -> Result<()> {
 fn shown(status: &Status, problems: &[Finding], only_here: bool) -> String {
     let ready = status.why_not_ready.as_ref().map_or("ready".into(), |why| format!("not ready: {why}"));
     let health = match problems.len() {
-        0 if only_here => "this node is well, other members' API addresses were not probed".to_owned(),
-        0 => "all is well".to_owned(),
+        0 if only_here => "this node is healthy, other members' API addresses were not probed".to_owned(),
+        0 => "healthy".to_owned(),
         1 => "1 problem, see below".to_owned(),
         many => format!("{many} problems, see below"),
     };
     let head = [
         format!("Node     {} ({}), {ready}", status.name, status.id),
-        format!("Cluster  {}, {} of {} members heard", status.cluster, status.heard(), status.members.len()),
+        format!("Cluster  {}, {} of {} members reachable", status.cluster, status.heard(), status.members.len()),
         format!(
             "Leader   {}, term {}, entry {}",
             status.leader.as_deref().unwrap_or("none"),
             status.term,
             status.applied
         ),
-        format!("Pods     {}", status.dataplane.as_ref().map_or("none here (--no-pods)".into(), words)),
-        format!("Health   {health}; `mesh check` looks closer"),
+        format!("Pods     {}", status.dataplane.as_ref().map_or("none on this node (--no-pods)".into(), words)),
+        format!("Health   {health}; run `mesh check` for details"),
     ];
     let rows = status.members.iter().map(|member| {
         let lag = member.lag.map_or(String::new(), |lag| lag.to_string());
@@ -86,7 +86,7 @@ fn shown(status: &Status, problems: &[Finding], only_here: bool) -> String {
         let role = format!("{:?}", member.role).to_lowercase();
         vec![member.name.clone(), role, heard.into(), lag, address, pods.join(","), member.id.to_string()]
     });
-    let members = table(&["NAME", "ROLE", "HEARD", "LAG", "ADDRESS", "PODS", "ID"], rows);
+    let members = table(&["NAME", "ROLE", "REACHABLE", "LAG", "ADDRESS", "PODS", "ID"], rows);
     let below = if problems.is_empty() { String::new() } else { format!("\n\n{}", super::check::shown(problems)) };
     format!("{}\n\n{members}{below}", head.join("\n"))
 }
@@ -96,10 +96,10 @@ fn words(dataplane: &DataplaneStatus) -> String {
         DataplaneStatus::Up(state) => state,
         DataplaneStatus::Down(why) => return format!("data plane down: {why}"),
     };
-    let fed = if state.fed { "" } else { ", gets no news" };
+    let fed = if state.fed { "" } else { ", not receiving updates" };
     let troubles = state.troubles.iter().map(|trouble| format!("; {trouble}")).collect::<String>();
     format!(
-        "data plane up{fed}, {} of {} peers reached, {} Services{troubles}",
+        "data plane up{fed}, {} of {} peers reachable, {} Services{troubles}",
         state.peers_reached, state.peers, state.services
     )
 }

@@ -11,35 +11,35 @@ use crate::text::{age, table};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
-    /// Print the line to run on the next machine
+    /// Create a join token and print the `mesh join` command for a new node
     Create {
-        /// How long it admits nodes: 90s, 30m, 24h or 7d
+        /// How long the token is valid, such as 30m, 24h or 7d
         #[arg(long, default_value = "24h", value_parser = crate::text::seconds)]
         ttl: i64,
-        /// Admit one node only
+        /// Allow only one node to join with this token
         #[arg(long)]
         once: bool,
-        /// Make workers: they run pods, but never vote and never get the cluster's keys, whatever they ask for
+        /// Admit only workers, which run pods but can never vote or receive the cluster's keys
         #[arg(long)]
         worker: bool,
         #[command(flatten)]
         ask: Ask,
     },
-    /// List tokens; secrets are not stored
+    /// List join tokens. Their secrets are not stored and cannot be shown
     List {
         #[command(flatten)]
         ask: Ask,
     },
-    /// End a token now
+    /// Revoke a join token
     Revoke {
-        /// As `mesh token list` shows it
+        /// Token ID, as shown by `mesh token list`
         id: String,
         #[command(flatten)]
         ask: Ask,
     },
 }
 
-/// Carries out a token command.
+/// Runs a `mesh token` subcommand.
 pub(crate) async fn run(command: TokenCommand) -> Result<()> {
     match command {
         TokenCommand::Create { ttl, once, worker, ask: Ask { output, at } } => {
@@ -61,7 +61,7 @@ pub(crate) async fn run(command: TokenCommand) -> Result<()> {
     }
 }
 
-/// The parts of the line that the next machine runs.
+/// Splits a `mesh join` command line into its parts, for JSON output.
 pub(super) fn invitation(line: &str) -> Value {
     let words: Vec<&str> = line.split_whitespace().collect();
     let addresses: Vec<&str> = words.iter().skip(2).take_while(|word| !word.starts_with("--")).copied().collect();
@@ -81,5 +81,5 @@ fn shown(tokens: &[TokenRecord]) -> String {
         let makes = if token.worker { "workers" } else { "voters" };
         vec![token.id.clone(), age(now - token.created), uses.into(), makes.into(), state]
     });
-    table(&["ID", "AGE", "USES", "MAKES", "STATE"], rows)
+    table(&["ID", "AGE", "USES", "ADMITS", "STATE"], rows)
 }

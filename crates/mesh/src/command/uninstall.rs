@@ -1,5 +1,7 @@
-//! `mesh uninstall`: this machine is no node any more, and nothing of it is left. The cluster is told first, as `mesh leave` does;
-//! then each kind of trace goes by itself, whether a node runs here or not, so that what one leaves behind hinders no other.
+//! `mesh uninstall`: removes the node from its cluster and everything it created from this machine.
+//!
+//! The node first leaves the cluster, as with `mesh leave`. Each kind of resource is then removed independently,
+//! whether or not the node is running, so that one failure does not block the rest.
 
 mod account;
 mod machine;
@@ -21,50 +23,50 @@ use crate::text::Output;
 use account::Account;
 use traces::Traces;
 
-/// Longest answer that is read, in bytes.
+/// Maximum length of the confirmation input, in bytes.
 const ANSWER_LIMIT: u64 = 64;
 
-/// How a machine ceases to be a node.
+/// The flags of `mesh uninstall`.
 #[derive(Debug, Args)]
 pub(crate) struct UninstallArgs {
-    /// Do not ask
+    /// Skip the confirmation
     #[arg(long)]
     pub(crate) yes: bool,
-    /// Do not tell the cluster, which cannot be reached or is gone: it counts on this node until `mesh remove`
+    /// Do not leave the cluster, for example if it is unreachable. The node stays a member until you run `mesh remove`
     #[arg(long, conflicts_with_all = ["timeout", "force", "delete_emptydir_data", "no_drain"])]
     pub(crate) keep_member: bool,
     #[command(flatten)]
     pub(crate) drain: DrainArgs,
-    /// How to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     pub(crate) output: Output,
     #[command(flatten)]
     pub(crate) here: Here,
 }
 
-/// What this machine is to its cluster.
+/// This machine's membership state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Standing {
-    /// No member, or one whose data is gone.
+    /// Not a member, or its data is gone.
     Nobody,
-    /// A member that runs.
+    /// A running member.
     Runs { name: String, others: usize },
-    /// A member that does not run, so that it cannot tell the others.
+    /// A stopped member, which cannot leave the cluster by itself.
     Silent { name: String, others: usize },
 }
 
-/// Asks, tells the cluster, and removes everything.
+/// Asks for confirmation, leaves the cluster and removes everything.
 pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
     let data_dir = std::path::absolute(&args.here.data_dir)?;
     let standing = stand(&data_dir).await?;
     let places = find_places(&data_dir, args.here.state_dir, &standing);
     ensure!(
         nix::unistd::geteuid().is_root() || places.containerd.is_none(),
-        "pods' containers and networks are root's: sudo mesh uninstall"
+        "removing containers and networks needs root: run `sudo mesh uninstall`"
     );
     let traces = Traces::look(&data_dir, places);
     if standing == Standing::Nobody && !traces.any() {
-        return args.output.tell(&Account::default(), "nothing of mesh is on this machine");
+        return args.output.tell(&Account::default(), "there is nothing to uninstall on this machine");
     }
     traces.check()?;
     eprint!("{}", warning(&standing, &data_dir, args.keep_member));
@@ -76,7 +78,7 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
         Standing::Runs { others: 1.., .. } if !args.keep_member => {
             let ending = client::process(&data_dir).await?;
             let left = leave::leave(&args.drain, &data_dir).await;
-            let name = left.context("nothing was removed; to go without telling the cluster: --keep-member")?;
+            let name = left.context("nothing was removed (pass --keep-member to uninstall without leaving the cluster)")?;
             account.note(format!("node {name} has left the cluster"));
             if let Some(ending) = ending {
                 down::ended(ending).await?;
@@ -93,13 +95,13 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
     if let Standing::Runs { name, others: 1.. } | Standing::Silent { name, others: 1.. } = &standing
         && (args.keep_member || matches!(standing, Standing::Silent { .. }))
     {
-        account.note(format!("the cluster still counts on node {name}: run `mesh remove {name}` on another machine"));
+        account.note(format!("node {name} is still a member of the cluster: run `mesh remove {name}` on another machine"));
     }
     if let Some(words) = machine::what_stays() {
         account.note(words);
     }
     account.end()?;
-    ensure!(failed.is_empty(), "left behind: {}; run this again, or restart the machine", failed.join("; "));
+    ensure!(failed.is_empty(), "failed to remove: {}; run this command again, or reboot the machine", failed.join("; "));
     Ok(())
 }
 
@@ -111,7 +113,7 @@ async fn stand(data_dir: &Path) -> Result<Standing> {
     if !data_dir.exists() {
         return Ok(Standing::Nobody);
     }
-    // One that cannot be read is a member's all the same.
+    // If the membership file is unreadable, fall back to the note that records the node's name.
     let known = Home::open(data_dir)?.membership().ok().flatten();
     Ok(match (known, Note::find(data_dir)) {
         (Some(known), _) => Standing::Silent { others: known.members.len().saturating_sub(1), name: known.name },
@@ -128,36 +130,39 @@ fn find_places(data_dir: &Path, state_dir: std::path::PathBuf, standing: &Standi
     places
 }
 
-/// What a person must know before he says yes.
+/// Describes what will be removed.
 fn warning(standing: &Standing, data_dir: &Path, keep: bool) -> String {
     let mut text = format!(
-        "This removes mesh's pods, images, network and data from this machine, for good: {} and the volumes in it.\n",
+        "This permanently removes mesh's pods, images, network and data from this machine, including {} and \
+         the volumes in it.\n",
         data_dir.display()
     );
     text += &match standing {
         Standing::Nobody => String::new(),
         Standing::Runs { name, others: 0 } | Standing::Silent { name, others: 0 } => format!(
-            "Node {name} is the ONLY member: the cluster and all that it stores are GONE then. `mesh backup` saves what it stores.\n"
+            "Node {name} is the ONLY member, so the cluster and all of its data will be LOST. Run `mesh \
+             backup` first to save its state.\n"
         ),
         Standing::Runs { name, others } if !keep => {
             format!(
-                "Node {name} first moves its pods away and leaves the cluster, of which {others} other members remain.\n"
+                "Node {name} will first be drained and leave the cluster. {others} other members remain.\n"
             )
         }
         Standing::Runs { name, .. } => {
-            format!("Node {name} stays a member of its cluster until `mesh remove {name}` there.\n")
+            format!("Node {name} stays a member of its cluster until you run `mesh remove {name}` on another \
+             machine.\n")
         }
         Standing::Silent { name, .. } => format!(
-            "Node {name} does not run, so it cannot leave its cluster: start it first, or run `mesh remove {name}` on another \
-             machine afterwards.\n"
+            "Node {name} is not running, so it cannot leave its cluster. Start it first, or run `mesh remove \
+             {name}` on another machine afterwards.\n"
         ),
     };
     text
 }
 
 fn confirm() -> Result<()> {
-    ensure!(std::io::stdin().is_terminal(), "nothing was changed: say --yes if this is what you want");
-    eprint!("Type yes to go on: ");
+    ensure!(std::io::stdin().is_terminal(), "nothing was changed: pass --yes to confirm");
+    eprint!("Type yes to continue: ");
     std::io::stderr().flush()?;
     let mut answer = String::new();
     std::io::Read::take(std::io::stdin().lock(), ANSWER_LIMIT).read_line(&mut answer)?;
@@ -172,14 +177,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_would_lose_a_cluster_is_told() {
+    fn warns_about_the_effect_on_the_cluster() {
         let data = Path::new("/var/lib/mesh");
         let name = || "n1".to_owned();
         for (standing, keep, part) in [
             (Standing::Runs { name: name(), others: 0 }, false, "the ONLY member"),
             (Standing::Silent { name: name(), others: 0 }, false, "the ONLY member"),
-            (Standing::Runs { name: name(), others: 2 }, false, "moves its pods away and leaves"),
-            (Standing::Runs { name: name(), others: 2 }, true, "until `mesh remove n1`"),
+            (Standing::Runs { name: name(), others: 2 }, false, "be drained and leave"),
+            (Standing::Runs { name: name(), others: 2 }, true, "until you run `mesh remove n1`"),
             (Standing::Silent { name: name(), others: 2 }, false, "`mesh remove n1` on another machine"),
         ] {
             let text = warning(&standing, data, keep);

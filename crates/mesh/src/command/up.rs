@@ -1,4 +1,4 @@
-//! `mesh up` and `mesh join`: this process is the node until a signal ends it.
+//! `mesh up` and `mesh join`: run the node in this process until a signal stops it.
 
 mod service;
 mod welcome;
@@ -25,10 +25,10 @@ use crate::places::Places;
 use crate::text::Output;
 use welcome::Welcome;
 
-/// How long a node that runs already may take to tell its name; one that hangs is told of without.
+/// How long an already running node may take to return its name. After that, the error omits the name.
 const NAME_LIMIT: Duration = Duration::from_secs(3);
 
-/// Where a node listens for others unless told otherwise: addresses without a port mean it.
+/// The default control port, used for addresses without a port.
 const CONTROL_PORT: u16 = 7443;
 
 /// `mesh up`.
@@ -59,25 +59,25 @@ pub(crate) fn join(
 fn resolve(addresses: &[String]) -> Result<Vec<SocketAddr>> {
     let mut resolved = Vec::new();
     for address in addresses {
-        ensure!(!address.contains('/'), "{address:?}: give ADDRESS:PORT, as `mesh token create` prints it on a member");
+        ensure!(!address.contains('/'), "invalid address {address:?}: expected ADDRESS:PORT, as printed by `mesh token create`");
         let is_bare = !address.contains(':') || address.parse::<IpAddr>().is_ok();
         let found = match is_bare {
             true => (address.as_str(), CONTROL_PORT).to_socket_addrs(),
             false => address.to_socket_addrs(),
         };
-        resolved.extend(found.with_context(|| format!("{address:?} is not the ADDRESS:PORT of a member"))?);
+        resolved.extend(found.with_context(|| format!("cannot resolve {address:?} as the ADDRESS:PORT of a member"))?);
     }
     Ok(resolved)
 }
 
-/// Tells who may not write what to do about it.
+/// Fails with a suggested fix if the data directory is not writable.
 fn may_write(data_dir: &Path) -> Result<()> {
     let may = access(nearest(data_dir), AccessFlags::W_OK);
-    let words = || format!("{}: run mesh as root, or name a folder of your own with --data-dir", data_dir.display());
+    let words = || format!("cannot write to {} (run mesh as root, or set --data-dir to a directory that you own)", data_dir.display());
     may.with_context(words)
 }
 
-/// Refuses to start a second node over a data directory.
+/// Fails if a node is already running in this data directory.
 async fn alone(data_dir: &Path) -> Result<()> {
     if !client::running(data_dir).await? {
         return Ok(());
@@ -85,13 +85,14 @@ async fn alone(data_dir: &Path) -> Result<()> {
     let told: Result<Status> = client::ask_for(data_dir, &Request::Status { wait_seconds: None }, NAME_LIMIT).await;
     let who = told.map_or_else(|_| "a node".into(), |status| format!("node {}", status.name));
     bail!(
-        "{} is in use: {who} runs there already. `mesh status` tells how it is, `mesh down` ends it",
+        "{} is in use: {who} is already running there. Check it with `mesh status`, or stop it with `mesh \
+         down`",
         data_dir.display()
     )
 }
 
 fn serve(config: Config, entrance: Entrance, output: Output) -> Result<()> {
-    // The only provider in the binary; a second install can only mean that it is there.
+    // This is the only provider in the binary, so an error only means that it is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let runtime = super::long("mesh", None)?;
     let system = ActorSystem::open(&runtime)?;
@@ -106,15 +107,16 @@ async fn run(system: &ActorSystem, config: Config, entrance: Entrance, output: O
     let places = Places::before(&config);
     let node = tokio::select! {
         node = Node::start(system, config, entrance) => Arc::new(node?),
-        _ = ends.0.recv() => bail!("interrupted before the node was up"),
-        _ = ends.1.recv() => bail!("terminated before the node was up"),
+        _ = ends.0.recv() => bail!("interrupted while the node was starting"),
+        _ = ends.1.recv() => bail!("terminated while the node was starting"),
     };
     note_places(places, &node);
     Welcome::of(&node).tell(output)?;
     tokio::spawn(tell_firewall(node.clone()));
     let admin = admin::server::Server::open(&socket)?;
     let serving = tokio::spawn(admin.run(node.clone()));
-    // It looks at every heartbeat: a task does that where the heartbeat is at home, this thread would be woken for it.
+    // This future is polled on every heartbeat. As a task it runs on a worker thread; awaited here, it would wake the
+    // main thread each time.
     let watched = node.clone();
     let broken = tokio::spawn(async move { watched.broken().await });
     let end = tokio::select! {
@@ -123,7 +125,7 @@ async fn run(system: &ActorSystem, config: Config, entrance: Entrance, output: O
         error = put_back(&node) => End::Broken(error),
         _ = ends.0.recv() => End::Asked,
         _ = ends.1.recv() => End::Asked,
-        farewell = serving => match farewell.context("the local commands' server ended")? {
+        farewell = serving => match farewell.context("the admin server stopped unexpectedly")? {
             Farewell::Left => End::Left,
             Farewell::Down => End::Down,
         },
@@ -135,7 +137,7 @@ async fn run(system: &ActorSystem, config: Config, entrance: Entrance, output: O
         node.close_port().await;
     }
     if for_good {
-        // Others may run under the names of these pods already.
+        // Replacement pods with the same names may already be running elsewhere.
         node.end_pods().await;
     }
     node.stop().await;
@@ -144,25 +146,25 @@ async fn run(system: &ActorSystem, config: Config, entrance: Entrance, output: O
         && config.pods
         && let Err(error) = super::down::end_dataplane(&config.state_dir).await
     {
-        warn!(%error, "the data plane did not end");
+        warn!(%error, "failed to stop the data plane");
     }
     match end {
         End::Broken(error) | End::Removed(error) => Err(error),
         End::Asked | End::Down => Ok(()),
-        // Only now: until it stopped, the node wrote down what it saw.
+        // Clear the data directory last, because the node writes to it until it has stopped.
         End::Left => Ok(node.context().home.clear()?),
     }
 }
 
-/// For `mesh uninstall`; a node that cannot write them down runs all the same.
+/// Records the node's paths for `mesh uninstall`. A failure does not stop the node.
 fn note_places(places: Places, node: &Node) {
     let context = node.context();
     if let Err(error) = (Places { name: context.name.clone(), ..places }).save(&context.config.data_dir) {
-        warn!(%error, "`mesh uninstall` will have to look in the usual places");
+        warn!(%error, "failed to record the node's paths; `mesh uninstall` will use the defaults");
     }
 }
 
-/// Why a node ends.
+/// Why the node is stopping.
 enum End {
     Broken(anyhow::Error),
     Removed(anyhow::Error),
@@ -171,7 +173,8 @@ enum End {
     Left,
 }
 
-/// Returns once a voter said that this node was removed, other than by its own wish: it can only start anew.
+/// Returns when a voter reports that this node was removed, unless the node itself is leaving. A removed node can only
+/// rejoin with a new identity.
 async fn removed(node: &Node) -> anyhow::Error {
     let context = node.context();
     let mut dismissed = context.endpoint.dismissed();
@@ -181,8 +184,8 @@ async fn removed(node: &Node) -> anyhow::Error {
     }
     let by = by.map(|id| context.peers.load().get(id).map_or(id.to_string(), |peer| peer.name.clone()));
     anyhow!(
-        "node {} ({}) was removed from its cluster for ever, says {}: to join as a new node and keep the volumes, delete {} and run \
-         `mesh join --replace`",
+        "node {} ({}) was removed from this cluster permanently, according to {}: to join as a new node and \
+         keep the volumes, delete {} and run `mesh join --replace`",
         context.name,
         context.id(),
         by.unwrap_or_default(),
@@ -190,20 +193,21 @@ async fn removed(node: &Node) -> anyhow::Error {
     )
 }
 
-/// Returns once it shows that this node leads alone only because its disk was put back.
+/// Returns when it becomes clear that this node is a sole leader only because its disk was rolled back.
 async fn put_back(node: &Node) -> anyhow::Error {
     outdated::outdated(node.context()).await;
     outdated::retire(node.context()).map_or_else(Into::into, |words| anyhow!(words))
 }
 
-/// Whether standard output is the journal, which is read by more people than may add machines (systemd.exec(5)).
+/// Returns whether standard output is the journal (systemd.exec(5)). More users can read the journal than may add
+/// nodes, so tokens must not go there.
 fn is_journal() -> bool {
     use std::os::unix::fs::MetadataExt;
     let Ok(stream) = std::env::var("JOURNAL_STREAM") else { return false };
     std::fs::metadata("/proc/self/fd/1").is_ok_and(|file| stream == format!("{}:{}", file.dev(), file.ino()))
 }
 
-/// A firewall that keeps others out looks like a node that is broken.
+/// Logs a warning if the host firewall blocks cluster traffic, which would otherwise look like a broken node.
 async fn tell_firewall(node: Arc<Node>) {
     let verdict = firewall(node.context()).await.and_then(|firewall| firewall.judge());
     if let Some(verdict) = verdict.filter(|verdict| verdict.state != State::Ok) {

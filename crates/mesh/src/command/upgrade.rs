@@ -1,5 +1,7 @@
-//! `mesh upgrade`: one node after the other gets the new release; the first that does not come back ends it. What installs is the operator's
-//! own: no member can have another run a program (ADR 061).
+//! `mesh upgrade`: installs a new release on one node at a time, and stops at the first node that does not come back.
+//!
+//! Installation uses the operator's own SSH access or command, because no member may make another run a program (ADR
+//! 061).
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -17,42 +19,44 @@ use super::leave;
 use crate::admin::{Request, client, ping::Pinged, status::Status};
 use crate::cli::{Ask, DrainArgs};
 
-/// Between two looks at a node that starts anew; it cannot be told of.
+/// How often to poll a restarting node.
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
 
-/// How long an answer may take.
+/// Timeout for one ping, in milliseconds.
 const PING_MILLIS: u64 = 2000;
 
 /// The default of `--node-timeout`, which its help text repeats.
 const DEFAULT_NODE_TIMEOUT_SECONDS: i64 = 300;
 
-/// Puts the program that it reads in the place of the one that is there, and starts the node anew. Containers run on meanwhile.
+/// Replaces the installed binary with standard input and restarts the service. Containers keep running.
 const INSTALL: &str = "set -e; to=$(command -v mesh || echo /usr/local/bin/mesh); cat > $to.new; chmod 755 $to.new; \
                        mv $to.new $to; systemctl restart mesh";
 
-/// How nodes get a new release.
+/// The flags of `mesh upgrade`.
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("how").required(true))]
 pub(crate) struct UpgradeArgs {
-    /// Only these, also where they run it already [default: all that run another release, who leads last]
+    /// Upgrade only these nodes, even if they already run the new release [default: every node on another release, the
+    /// leader last]
     #[arg(value_name = "NODE")]
     pub(crate) nodes: Vec<String>,
-    /// The new program: it is copied to each machine by ssh, and started by systemd
+    /// The new mesh binary. It is copied to each node over SSH, and the systemd service is restarted
     #[arg(long, value_name = "FILE", group = "how")]
     pub(crate) binary: Option<PathBuf>,
-    /// What installs the release of this program on $NODE at $ADDRESS and starts it there, e.g. 'ssh root@$ADDRESS apt-get install -y mesh'
+    /// Shell command that installs this binary's release on $NODE at $ADDRESS and restarts it, such as 'ssh
+    /// root@$ADDRESS apt-get install -y mesh'
     #[arg(long, value_name = "COMMAND", group = "how")]
     pub(crate) run: Option<String>,
-    /// Who may install at the other machines
+    /// SSH user for installing on other nodes
     #[arg(long, value_name = "USER", default_value = "root", conflicts_with = "run")]
     pub(crate) ssh_user: String,
-    /// How long a node may take to come back: 90s, 30m
+    /// How long each node may take to come back, such as 90s or 30m [default: 5m]
     #[arg(long = "node-timeout", value_name = "DURATION", value_parser = crate::text::seconds)]
     limit: Option<i64>,
     /// The former name of --node-timeout
     #[arg(long = "limit", value_name = "DURATION", value_parser = crate::text::seconds, hide = true)]
     legacy_limit: Option<i64>,
-    /// Move each node's pods away first; without, they run on while it restarts
+    /// Drain each node first. By default, its pods keep running during the restart
     #[arg(long)]
     pub(crate) drain: bool,
     #[command(flatten)]
@@ -69,7 +73,7 @@ impl UpgradeArgs {
     }
 }
 
-/// Upgrades who needs it.
+/// Upgrades the nodes that need it.
 pub(crate) async fn run(args: UpgradeArgs) -> Result<()> {
     // Reject conflicting flags before any node is changed.
     args.node_timeout()?;
@@ -77,40 +81,40 @@ pub(crate) async fn run(args: UpgradeArgs) -> Result<()> {
     let here: Status = client::ask(&args.ask.at.data_dir, &Request::Status { wait_seconds: None }).await?;
     let plan = plan(&members(&args).await?, &args.nodes, &wanted)?;
     if plan.is_empty() {
-        let words = format!("all nodes run {wanted}; to install it again name them: mesh upgrade NODE...");
+        let words = format!("all nodes run {wanted}; to reinstall it, name the nodes: mesh upgrade NODE...");
         return args.ask.output.tell(&json!({ "release": wanted, "nodes": [] }), words);
     }
-    eprintln!("to {wanted}, one at a time: {}", plan.join(", "));
+    eprintln!("upgrading to {wanted}, one node at a time: {}", plan.join(", "));
     for (at, node) in plan.iter().enumerate() {
         if let Err(error) = upgrade(&args, node, &here.name, &wanted).await {
             let left = plan[at..].join(" ");
-            let error = error.context(format!("node {node} is not upgraded, and nothing else was begun"));
-            return Err(error.context(format!("stopped; once it is well, go on with the same command, or for: {left}")));
+            let error = error.context(format!("node {node} was not upgraded, and later nodes were not changed"));
+            return Err(error.context(format!("upgrade stopped; once the node is healthy, repeat the command (remaining nodes: {left})")));
         }
     }
     let words = format!("{} nodes run {wanted}", plan.len());
     args.ask.output.tell(&json!({ "release": wanted, "nodes": plan }), words)
 }
 
-/// What is to be installed: what the file says of itself; this program, where packages are.
+/// Returns the version to install: that of `binary`, or this binary's own with `--run`.
 fn release(binary: Option<&Path>) -> Result<String> {
     let Some(binary) = binary else { return Ok(env!("CARGO_PKG_VERSION").to_owned()) };
     let path = std::path::absolute(binary)?;
     let said = Command::new(&path).arg("--version").output().with_context(|| path.display().to_string())?;
     let said = String::from_utf8_lossy(&said.stdout).trim().to_owned();
-    let release = said.strip_prefix("mesh ").with_context(|| format!("{} is no mesh", path.display()))?;
+    let release = said.strip_prefix("mesh ").with_context(|| format!("{} is not a mesh binary", path.display()))?;
     Ok(release.to_owned())
 }
 
 async fn members(args: &UpgradeArgs) -> Result<Vec<MemberState>> {
     let asked = client::ask(&args.ask.at.data_dir, &Request::Members).await;
-    asked.context("this machine's node must run this release already: upgrade it first, see docs/upgrade.md")
+    asked.context("the local node must already run this release: upgrade it first (see docs/operate/upgrade.md)")
 }
 
-/// Who is upgraded, in order: who leads comes last, so that leadership moves once, to a node that is new already.
+/// Returns the nodes to upgrade, in order. The leader is last, so that leadership moves only once, to an upgraded node.
 fn plan(members: &[MemberState], named: &[String], wanted: &str) -> Result<Vec<String>> {
     if let Some(unknown) = named.iter().find(|name| members.iter().all(|member| member.name != **name)) {
-        bail!("there is no member {unknown:?}: `mesh status` lists them");
+        bail!("member {unknown:?} not found: run `mesh status` to list the members");
     }
     let old = |member: &&MemberState| match named.is_empty() {
         true => member.release.as_deref() != Some(wanted),
@@ -124,25 +128,26 @@ fn plan(members: &[MemberState], named: &[String], wanted: &str) -> Result<Vec<S
 async fn upgrade(args: &UpgradeArgs, name: &str, here: &str, wanted: &str) -> Result<()> {
     let began = Instant::now();
     let members = members(args).await?;
-    let node = members.iter().find(|member| member.name == name).context("it is no member any more")?;
+    let node = members.iter().find(|member| member.name == name).context("it is no longer a member")?;
     let voters = members.iter().filter(|member| member.role == Role::Voter);
     let (all, others) = (voters.clone().count(), voters.filter(|one| one.heard && one.name != name).count());
     if node.role == Role::Voter && others * 2 <= all {
-        ensure!(all <= 2, "without it too few voters are left: {others} of {all} are heard");
+        ensure!(all <= 2, "restarting it would lose quorum: only {others} of {all} voters would be reachable");
         eprintln!(
-            "{name}: the API pauses while it restarts: the cluster has {all} voters, and three bear the loss of one"
+            "{name}: the API is unavailable during the restart: the cluster has {all} voters, and needs three \
+             to tolerate losing one"
         );
     }
     if node.leads && others > 0 {
-        eprintln!("{name}: hands leadership on");
+        eprintln!("{name}: transferring leadership");
         let _: serde_json::Value = client::ask(&args.ask.at.data_dir, &Request::MoveLeader { node: None }).await?;
     }
     if args.drain {
-        eprintln!("{name}: moves its pods away");
+        eprintln!("{name}: draining");
         leave::drain(&args.draining, &args.ask.at.data_dir, Some(name)).await?;
     }
     install(args, node, here)?;
-    eprintln!("{name}: installed, starts");
+    eprintln!("{name}: installed, waiting for it to start");
     is_back(args, name, here, wanted).await?;
     if args.drain {
         let _: serde_json::Value =
@@ -152,7 +157,7 @@ async fn upgrade(args: &UpgradeArgs, name: &str, here: &str, wanted: &str) -> Re
     Ok(())
 }
 
-/// Has the operator's own way do it. A file goes to other machines by ssh.
+/// Runs the operator's install command, or copies the binary, over SSH if the node is remote.
 fn install(args: &UpgradeArgs, node: &MemberState, here: &str) -> Result<()> {
     let mut command = match (&args.run, node.name == here) {
         (Some(line), _) => shell(line),
@@ -170,7 +175,7 @@ fn install(args: &UpgradeArgs, node: &MemberState, here: &str) -> Result<()> {
     let ended = command.env("NODE", &node.name).env("ADDRESS", &node.address).stdin(input).status();
     let program = command.get_program().to_string_lossy().into_owned();
     let ended = ended.with_context(|| format!("cannot run {program}"))?;
-    ensure!(ended.success(), "what was to install the new release failed: {ended}");
+    ensure!(ended.success(), "the install command failed: {ended}");
     Ok(())
 }
 
@@ -180,31 +185,31 @@ fn shell(line: &str) -> Command {
     command
 }
 
-/// Waits until a node has started, runs what it should, and is ready.
+/// Waits until a node is reachable, ready and on the new version.
 async fn is_back(args: &UpgradeArgs, name: &str, here: &str, wanted: &str) -> Result<()> {
     let limit = args.node_timeout()?;
     let deadline = Instant::now() + limit;
     loop {
-        // The former process has ended: who answers is the new one. This machine's own node may be the one that starts.
+        // The old process has exited, so any response comes from the new one. The restarting node may be the local one.
         let why = match answers(args, name, here).await {
             Ok(()) => match members(args).await {
                 Ok(members) => match members.iter().find(|member| member.name == name) {
                     Some(now) => why_not(now, wanted),
-                    None => Some("it is no member any more".to_owned()),
+                    None => Some("it is no longer a member".to_owned()),
                 },
                 Err(error) => Some(format!("{error:#}")),
             },
-            Err(error) => Some(format!("it does not answer: {error:#}")),
+            Err(error) => Some(format!("it is not responding: {error:#}")),
         };
         let Some(why) = why else { return Ok(()) };
         if Instant::now() >= deadline {
-            return Err(anyhow!("after {} s {why}; its log says more: journalctl -u mesh", limit.as_secs()));
+            return Err(anyhow!("after {} s {why}; see its log: journalctl -u mesh", limit.as_secs()));
         }
         sleep(LOOK_PERIOD).await;
     }
 }
 
-/// Asks the node itself, and its pods' endpoint where it has one.
+/// Pings the node's control endpoint, and its pod endpoint if it has one.
 async fn answers(args: &UpgradeArgs, name: &str, here: &str) -> Result<()> {
     if name == here {
         return client::ask(&args.ask.at.data_dir, &Request::Status { wait_seconds: None }).await.map(|_: Status| ());
@@ -215,11 +220,11 @@ async fn answers(args: &UpgradeArgs, name: &str, here: &str) -> Result<()> {
     answered.map(|_| ()).map_err(|why| anyhow!(why))
 }
 
-/// Why a node does not count as upgraded yet.
+/// Returns why a node does not yet count as upgraded.
 fn why_not(now: &MemberState, wanted: &str) -> Option<String> {
     let release = now.release.as_deref();
     match now {
-        _ if !now.heard => Some("it is not heard".into()),
+        _ if !now.heard => Some("it is unreachable".into()),
         _ if now.ready == Some(false) => Some("it is not ready".into()),
         _ if release.is_some_and(|release| release != wanted) => {
             Some(format!("it runs {}, not {wanted}", release.unwrap_or_default()))
@@ -238,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leads_comes_last_and_who_is_new_is_left_alone() {
+    fn upgrades_leader_last_and_skips_upgraded_nodes() {
         let mut members = ["a", "b", "c"].map(|name| member(name, Role::Voter, "0.1.0")).to_vec();
         members[0].leads = true;
         members.push(member("d", Role::Worker, "0.1.0"));
@@ -249,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_back_once_it_is_heard_ready_and_new() {
+    fn node_is_back_when_reachable_ready_and_upgraded() {
         let new = member("a", Role::Voter, "0.2.0");
         let check = |now: MemberState, part: Option<&str>| match (why_not(&now, "0.2.0"), part) {
             (None, None) => {}
@@ -257,10 +262,10 @@ mod tests {
             (why, part) => panic!("{why:?}, not {part:?}"),
         };
         check(new.clone(), None);
-        check(MemberState { heard: false, ..new.clone() }, Some("not heard"));
+        check(MemberState { heard: false, ..new.clone() }, Some("is unreachable"));
         check(MemberState { ready: Some(false), ..new.clone() }, Some("not ready"));
         check(MemberState { release: Some("0.1.0".into()), ..new.clone() }, Some("runs 0.1.0"));
-        // One that runs no pods is known by gossip alone.
+        // A node without pods has no Node object, so only gossip reports on it.
         check(MemberState { release: None, ready: None, ..new }, None);
     }
 }

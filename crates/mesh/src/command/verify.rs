@@ -1,4 +1,4 @@
-//! `mesh backup verify`: is this file worth anything? Reads it as `mesh restore` would. See `actors::restore`.
+//! `mesh backup verify`: checks a backup by reading it as `mesh restore` would. See `actors::restore`.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -11,12 +11,12 @@ use serde_json::json;
 use super::image::spinner;
 use crate::text::Output;
 
-/// Reads all of it, and says what it is of.
+/// Reads the whole backup and prints a summary.
 pub(crate) fn run(file: &Path, output: Output) -> Result<()> {
-    // The only provider in the binary; a second install can only mean that it is there.
+    // This is the only provider in the binary, so an error only means that it is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let length = file.metadata().with_context(|| file.display().to_string())?.len();
-    // Read twice: that it is whole, then what it holds.
+    // The file is read twice: once to verify it and once to load it.
     let total = length.saturating_mul(2);
     let shown = spinner(format!("reading {}", file.display()));
     let mut done = 0;
@@ -38,8 +38,8 @@ pub(crate) fn run(file: &Path, output: Output) -> Result<()> {
     let made = SystemTime::UNIX_EPOCH + Duration::from_secs(u64::try_from(header.created).unwrap_or(0));
     let age = clock::system().duration_since(made).unwrap_or_default();
     println!(
-        "{} is whole and can be restored: cluster {} as it was {} ago, at revision {}, {objects} objects, {} (made on node {}, \
-         mesh {})",
+        "{} is intact and can be restored: cluster {} as it was {} ago, at revision {}, {objects} objects, {} \
+         (taken on node {}, mesh {})",
         file.display(),
         header.cluster,
         HumanDuration(age),

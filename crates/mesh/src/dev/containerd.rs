@@ -1,11 +1,11 @@
-//! A node's containerd: its settings, and what it leaves outside of its folders.
+//! Configures a node's containerd and cleans up what it leaves outside its directories.
 
 use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
 
-/// Writes its configuration. CRI is not ours: we drive containerd directly.
+/// Writes containerd's configuration. The CRI plugin is disabled, because Mesh uses containerd's own API.
 pub(super) fn configure(file: &Path, root: &Path, state: &Path, socket: &Path) -> Result<()> {
     let text = format!(
         "version = 2\n\
@@ -19,14 +19,14 @@ pub(super) fn configure(file: &Path, root: &Path, state: &Path, socket: &Path) -
     fs::write(file, text).with_context(|| file.display().to_string())
 }
 
-/// Removes the sockets of shims that were killed; they lie in a folder that all containerds of a machine share.
+/// Removes the sockets of killed shims. All containerd instances on a machine share the directory that holds them.
 pub(super) fn remove_shim_sockets(state: &Path) {
     let tasks = state.join("io.containerd.runtime.v2.task");
     let bundles = folders(&tasks).into_iter().flat_map(|namespace| folders(&namespace));
     for bundle in bundles {
         let address = fs::read_to_string(bundle.join("address")).unwrap_or_default();
         if let Some(socket) = address.trim().strip_prefix("unix://") {
-            // It may be gone already, which is all that is wanted.
+            // The socket may already be gone.
             let _ = fs::remove_file(socket);
         }
     }

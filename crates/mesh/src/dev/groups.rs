@@ -1,29 +1,30 @@
-//! Control groups of pods that were killed with their shims: a reboot takes them away, and so do we.
+//! Removes the cgroups of pods that were killed together with their shims, as a reboot would.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Where control groups are mounted, in every version.
+/// The cgroup mount point, for both v1 and v2.
 const ROOT: &str = "/sys/fs/cgroup";
 
-/// Levels between a hierarchy and a pod's group: `mesh`, node, `pods`, class, and one hierarchy a controller.
+/// Maximum search depth. Covers the controller (in v1), `mesh`, the node, `pods` and the QoS class above a pod's
+/// cgroup.
 const DEPTH: usize = 7;
 
-/// Removes the groups of these pods; one that still holds a process stays.
+/// Removes the cgroups of these pods. A cgroup that still contains a process stays.
 pub(super) fn remove(pods: &[String]) {
     if !pods.is_empty() {
         look(Path::new(ROOT), pods, DEPTH);
     }
 }
 
-/// Removes the groups of a node's pods, and what holds them; returns in how many hierarchies there were any.
+/// Removes a node's cgroup tree. Returns the number of hierarchies that had one.
 pub(crate) fn remove_node(name: &str) -> usize {
-    // One hierarchy, or one a controller.
+    // cgroup v2 has one hierarchy, and v1 has one per controller.
     let roots = folders(Path::new(ROOT)).into_iter().chain([PathBuf::from(ROOT)]);
     let found: Vec<PathBuf> = roots.map(|root| root.join("mesh")).filter(|group| group.join(name).is_dir()).collect();
     for group in &found {
         remove_tree(&group.join(name), DEPTH);
-        // Another node's stay.
+        // This fails harmlessly while another node's cgroups exist.
         let _ = fs::remove_dir(group);
     }
     found.len()
@@ -45,7 +46,7 @@ fn remove_tree(group: &Path, depth: usize) {
     if depth > 0 {
         folders(group).iter().for_each(|child| remove_tree(child, depth - 1));
     }
-    // What is left holds a process that is still ending; it is empty then, and costs nothing.
+    // A cgroup with a process that is still exiting stays behind. It is empty afterwards and harmless.
     let _ = fs::remove_dir(group);
 }
 

@@ -1,4 +1,4 @@
-//! Mounts below a folder: containers' root filesystems, pods' volumes and namespaces that a node left behind.
+//! Cleans up the mounts that a node left behind: container root file systems, pod volumes and namespaces.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -7,23 +7,23 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use nix::mount::{MntFlags, umount2};
 
-/// Unmounts all that is mounted below a folder, newest first.
+/// Unmounts everything below a directory, newest first.
 pub(super) fn unmount_below(folder: &Path) -> Result<()> {
     let mut below = below(folder)?;
     below.reverse();
     below.iter().try_for_each(|path| unmount(path))
 }
 
-/// Unmounts what is mounted here, if anything is.
+/// Unmounts a path, if it is a mount point.
 pub(crate) fn unmount(path: &Path) -> Result<()> {
-    // Lazily: whoever still holds it open was killed and is about to let go.
+    // Detach lazily, because a killed process may still hold the mount open for a moment.
     match umount2(path, MntFlags::MNT_DETACH) {
         Err(error) if error != nix::Error::EINVAL => Err(error).with_context(|| format!("unmount {}", path.display())),
         _ => Ok(()),
     }
 }
 
-/// Unmounts all below a folder and removes it.
+/// Unmounts everything below a directory and removes it.
 pub(super) fn remove_all(folder: &Path) -> Result<()> {
     unmount_below(folder)?;
     match fs::remove_dir_all(folder) {
@@ -32,14 +32,14 @@ pub(super) fn remove_all(folder: &Path) -> Result<()> {
     }
 }
 
-/// Mount points at or below a folder, in the order they were mounted. See proc(5), mountinfo.
+/// Returns the mount points at or below a directory, in mount order. See `mountinfo` in proc(5).
 pub(crate) fn below(folder: &Path) -> Result<Vec<PathBuf>> {
     let table = fs::read_to_string("/proc/self/mountinfo").context("/proc/self/mountinfo")?;
     let points = table.lines().filter_map(|line| line.split(' ').nth(4)).map(|path| PathBuf::from(unescape(path)));
     Ok(points.filter(|path| path.starts_with(folder)).collect())
 }
 
-/// Blanks, tabs, line ends and backslashes are three octal digits there.
+/// Decodes the octal escapes that `mountinfo` uses for spaces, tabs, newlines and backslashes.
 fn unescape(path: &str) -> String {
     ["\\040", "\\011", "\\012", "\\134"]
         .iter()

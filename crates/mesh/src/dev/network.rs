@@ -1,6 +1,7 @@
-//! A sandbox's networks: a bridge in a namespace of its own joins the nodes, one veth leads to the host, and packets
-//! to the outside carry the host's address. No bridge of the host is used, so a firewall there (Docker's) sees none
-//! of the nodes' traffic among themselves.
+//! A sandbox's network. A bridge in its own namespace connects the nodes, one veth pair leads to the host, and outbound
+//! traffic is masqueraded.
+//!
+//! The bridge is not in the host's namespace, so a host firewall such as Docker's never sees traffic between nodes.
 
 use std::io::Write;
 use std::net::Ipv4Addr;
@@ -11,26 +12,27 @@ use anyhow::{Context, Result, bail};
 
 use super::{Node, Sandbox, subnet};
 
-/// The switch that packets of the host's forwarding stand behind.
+/// The sysctl that enables IPv4 forwarding on the host.
 const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
 
-/// Where named network namespaces are, see ip-netns(8).
+/// Returns the path of a named network namespace. See ip-netns(8).
 pub(super) fn namespace_path(namespace: &str) -> PathBuf {
     Path::new("/run/netns").join(namespace)
 }
 
 impl Sandbox {
-    /// The namespace of its bridge.
+    /// Returns the name of the bridge's namespace.
     fn switch(&self) -> String {
         format!("mesh-{}", self.name)
     }
 
-    /// The host's end of the veth.
+    /// Returns the name of the host's end of the veth pair.
     fn uplink(&self) -> String {
         format!("mdev{}", self.subnet)
     }
 
-    /// The line that gives a link its IPv6 address, where there are any. Nobody else has it: it can be used at once.
+    /// Returns the `ip` command that adds a link's IPv6 address in a dual-stack sandbox. The address is unique, so
+    /// duplicate address detection is skipped.
     fn second(&self, address: Ipv4Addr, link: &str) -> String {
         let line = || format!("address add {}/64 dev {link} nodad\n", subnet::beside(address));
         if self.dual_stack { line() } else { String::new() }
@@ -41,7 +43,7 @@ impl Sandbox {
     }
 }
 
-/// Makes what is not there.
+/// Creates any missing namespaces and links.
 pub(super) fn wire(sandbox: &Sandbox) -> Result<()> {
     if !namespace_path(&sandbox.switch()).exists() {
         join_host(sandbox)?;
@@ -86,7 +88,7 @@ fn join_node(sandbox: &Sandbox, node: &Node<'_>) -> Result<()> {
     )
 }
 
-/// Lets nodes reach what the host reaches.
+/// Sets up forwarding and masquerading, so that nodes can reach whatever the host can.
 fn translate(sandbox: &Sandbox) -> Result<()> {
     std::fs::write(FORWARDING, "1").context(FORWARDING)?;
     let (table, uplink, gateway) = (sandbox.table(), sandbox.uplink(), subnet::gateway(sandbox.subnet));
@@ -103,7 +105,7 @@ fn translate(sandbox: &Sandbox) -> Result<()> {
     pass_docker(sandbox)
 }
 
-/// Docker drops what it does not know of; its own chain for others' rules is the way in.
+/// Allows the sandbox's traffic in the DOCKER-USER chain, because Docker drops other forwarded packets.
 fn pass_docker(sandbox: &Sandbox) -> Result<()> {
     let Some(rules) = docker_rules()? else { return Ok(()) };
     let (mark, uplink) = (sandbox.table(), sandbox.uplink());
@@ -121,12 +123,13 @@ fn docker_rules() -> Result<Option<String>> {
     Ok(output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned()))
 }
 
-/// Removes all of it; what is gone already is not missed.
+/// Removes the sandbox's network. Parts that are already gone are skipped.
 pub(super) fn remove(sandbox: &Sandbox) -> Result<()> {
     for node in sandbox.nodes() {
         unname(&node.namespace())?;
     }
-    // By name first: with its namespace alone it would go some time later, and be in the way of the next of its name.
+    // Delete the link explicitly. Deleting its namespace removes it asynchronously, and it could collide with the next
+    // link of the same name.
     if Path::new("/sys/class/net").join(sandbox.uplink()).exists() {
         ip(&format!("link delete {}\n", sandbox.uplink()))?;
     }
@@ -158,7 +161,7 @@ pub(super) fn set_address(sandbox: &Sandbox, node: &Node<'_>, address: Ipv4Addr)
     ip_in(&node.namespace(), &lines)
 }
 
-/// Takes a node's cable out, or puts it back.
+/// Connects or disconnects a node's link to the bridge.
 pub(super) fn plug(sandbox: &Sandbox, node: &Node<'_>, plugged: bool) -> Result<()> {
     let state = if plugged { "up" } else { "down" };
     ip_in(&sandbox.switch(), &format!("link set {} {state}\n", node.name()))
@@ -176,7 +179,7 @@ fn nft(lines: &str) -> Result<()> {
     feed(Command::new("nft").args(["-f", "-"]), lines)
 }
 
-/// Runs a program with this on its standard input.
+/// Runs a command with `lines` on its standard input.
 fn feed(command: &mut Command, lines: &str) -> Result<()> {
     let program = command.get_program().to_string_lossy().into_owned();
     let mut child = command
@@ -185,10 +188,10 @@ fn feed(command: &mut Command, lines: &str) -> Result<()> {
         .stderr(Stdio::piped())
         .spawn()
         .with_context(|| format!("cannot run {program}"))?;
-    child.stdin.take().context("it has an input")?.write_all(lines.as_bytes())?;
+    child.stdin.take().context("stdin is piped")?.write_all(lines.as_bytes())?;
     let output = child.wait_with_output()?;
     if !output.status.success() {
-        bail!("{program} refused: {}\n{lines}", String::from_utf8_lossy(&output.stderr).trim());
+        bail!("{program} failed: {}\n{lines}", String::from_utf8_lossy(&output.stderr).trim());
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! One node of a sandbox: [`Node`].
+//! Starts, inspects and kills one node of a sandbox.
 
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
@@ -16,29 +16,29 @@ use super::network::{self, namespace_path};
 use super::processes::{self, NamespaceId, Process};
 use super::{Sandbox, containerd, groups, mounts, subnet};
 
-/// How long containerd may take to listen on a busy machine; it takes 35 ms on an idle one.
+/// How long containerd may take to start listening on a busy machine. It takes 35 ms on an idle one.
 const CONTAINERD_LIMIT: Duration = Duration::from_secs(30);
 
-/// Between two looks for its socket, which tells no event.
+/// How often to poll for containerd's socket.
 const LOOK_PERIOD: Duration = Duration::from_millis(5);
 
-/// A program that a node runs.
+/// One of a node's processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Part {
-    /// The control process, `mesh up` or `mesh join`.
+    /// The control process (`mesh up` or `mesh join`)
     Mesh,
-    /// The data plane process, `mesh dataplane`.
+    /// The data plane process (`mesh dataplane`)
     Dataplane,
-    /// containerd; its containers live on.
+    /// containerd. Its containers keep running
     Containerd,
 }
 
 impl Part {
-    /// All of them.
+    /// All components.
     pub(crate) const ALL: [Self; 3] = [Self::Mesh, Self::Dataplane, Self::Containerd];
 
-    /// The word that names it.
+    /// Returns the name used on the command line.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Mesh => "mesh",
@@ -47,7 +47,7 @@ impl Part {
         }
     }
 
-    /// Whether this process is it.
+    /// Returns whether `process` is this component.
     pub(crate) fn is(self, process: &Process) -> bool {
         let words: Vec<&str> = process.words.iter().map(String::as_str).collect();
         let program = words.first().and_then(|word| word.rsplit('/').next()).unwrap_or_default();
@@ -60,7 +60,7 @@ impl Part {
     }
 }
 
-/// A node, running or not.
+/// A node of a sandbox, whether or not it is running.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Node<'a> {
     pub(super) sandbox: &'a Sandbox,
@@ -68,44 +68,44 @@ pub(crate) struct Node<'a> {
 }
 
 impl Node<'_> {
-    /// `node-1`, ...
+    /// Returns the node's name, such as `node-1`.
     pub(crate) fn name(&self) -> String {
         format!("node-{}", self.number)
     }
 
-    /// Its network namespace's name.
+    /// Returns the name of the node's network namespace.
     pub(super) fn namespace(&self) -> String {
         format!("mesh-{}-{}", self.sandbox.name, self.name())
     }
 
-    /// The file that stands for its network namespace.
+    /// Returns the path of the node's network namespace.
     pub(crate) fn namespace_file(&self) -> PathBuf {
         namespace_path(&self.namespace())
     }
 
-    /// What `mesh chaos` asks of it; outlives a power cut.
+    /// Returns the path of the node's chaos hooks file, which survives a simulated power failure.
     pub(crate) fn hooks(&self) -> PathBuf {
         self.sandbox.run().join("chaos").join(format!("{}.json", self.name()))
     }
 
-    /// Its address.
+    /// Returns the node's current IPv4 address.
     pub(crate) fn address(&self) -> Ipv4Addr {
         let spare = self.spare_address().ok().filter(|_| self.readdressed_marker().exists());
         spare.unwrap_or_else(|| subnet::address(self.sandbox.subnet, self.number))
     }
 
-    /// The address that `mesh chaos readdress` gives it.
+    /// Returns the address that `mesh chaos readdress` assigns.
     pub(crate) fn spare_address(&self) -> Result<Ipv4Addr> {
         ensure!(!self.sandbox.dual_stack, "nodes of a dual-stack sandbox advertise fixed addresses");
         subnet::spare_address(self.sandbox.subnet, self.number).context("only node-1 to node-44 have a spare address")
     }
 
-    /// Exists while it has its spare address.
+    /// Returns the path of a file that exists while the node uses its spare address.
     fn readdressed_marker(&self) -> PathBuf {
         self.sandbox.run().join(format!("{}.readdressed", self.name()))
     }
 
-    /// Moves it to its spare address, or back, while its processes keep running.
+    /// Moves the node to its spare address, or back, while its processes keep running.
     pub(crate) fn readdress(&self, to_spare: bool) -> Result<()> {
         let marker = self.readdressed_marker();
         if to_spare == marker.exists() {
@@ -125,7 +125,7 @@ impl Node<'_> {
         self.sandbox.run().join(self.name())
     }
 
-    /// What `mesh` keeps of it.
+    /// Returns the node's data directory.
     pub(crate) fn data_dir(&self) -> PathBuf {
         self.home().join("data")
     }
@@ -142,40 +142,40 @@ impl Node<'_> {
         self.run().join("containerd.sock")
     }
 
-    /// Where a program's output goes.
+    /// Returns the path of a process's log file.
     pub(crate) fn log(&self, part: &str) -> PathBuf {
         self.home().join(format!("{part}.log"))
     }
 
-    /// Whether it was a member before.
+    /// Returns whether the node has already joined the cluster.
     pub(crate) fn is_member(&self) -> bool {
         self.data_dir().join("member.json").exists()
     }
 
-    /// The process of a part, if it runs.
+    /// Returns a component's process ID, if it is running.
     pub(crate) fn process(&self, part: Part) -> Result<Option<i32>> {
         Ok(self.processes()?.into_iter().find(|process| part.is(process)).map(|process| process.pid))
     }
 
-    /// The namespaces of the node and of its pods.
+    /// Returns the network namespaces of the node and of its pods.
     fn namespaces(&self) -> BTreeSet<NamespaceId> {
         let pods = mounts::below(&self.run()).unwrap_or_default();
         let own = std::iter::once(namespace_path(&self.namespace()));
-        // A pod's folder may hold other mounts too: no process is in those.
+        // This also picks up mounts that are not namespaces. They are harmless, because no process matches them.
         own.chain(pods).filter_map(|path| processes::namespace(&path)).collect()
     }
 
-    /// All that it runs, its pods' too.
+    /// Returns all of the node's processes, including those of its pods.
     pub(crate) fn processes(&self) -> Result<Vec<Process>> {
         processes::within(&self.namespaces())
     }
 
-    /// Kills one of its programs.
+    /// Kills one component. Returns how many processes were killed.
     pub(crate) fn kill(&self, part: Part) -> Result<usize> {
         processes::kill_until_gone(|| Ok(self.processes()?.into_iter().filter(|process| part.is(process)).collect()))
     }
 
-    /// As if the machine lost power: no process is left, and nothing that a reboot ends. Returns how many were killed.
+    /// Simulates a power failure: kills all processes and removes all runtime state. Returns how many were killed.
     pub(crate) fn kill_all(&self) -> Result<usize> {
         if namespace_path(&self.namespace()).exists() {
             network::plug(self.sandbox, self, false)?;
@@ -189,13 +189,13 @@ impl Node<'_> {
         Ok(killed)
     }
 
-    /// UIDs of the pods it keeps folders of.
+    /// Returns the UIDs of the pods that have a directory on this node.
     fn pods(&self) -> Vec<String> {
         let entries = fs::read_dir(self.data_dir().join("pods")).into_iter().flatten().flatten();
         entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
     }
 
-    /// Starts what does not run: containerd, then `mesh up`, or `mesh join` with the words of this line.
+    /// Starts whatever is not running: containerd, then `mesh up` or the given `mesh join` command line.
     pub(crate) fn start(&self, join: Option<&str>) -> Result<()> {
         network::plug(self.sandbox, self, true)?;
         for folder in [self.home(), self.run()] {
@@ -219,7 +219,7 @@ impl Node<'_> {
         while UnixStream::connect(&socket).is_err() {
             ensure!(
                 Instant::now() < deadline,
-                "containerd of {} does not listen; see {}",
+                "containerd on {} did not start listening; see {}",
                 self.name(),
                 self.log("containerd").display()
             );
@@ -250,12 +250,13 @@ impl Node<'_> {
         command.env("MESH_POD_LOGS", self.home().join("var-log"));
         command.env("MESH_STATIC_PODS", self.home().join("static-pods"));
         command.env("MESH_DEVICE_PLUGINS", self.home().join("kubelet/device-plugins"));
-        // The machine's own bus tells of the machine. Whoever listens here has this node alone go down.
+        // The host's D-Bus would report the host's shutdown. With a bus per node, a test can shut down one node alone.
         command.env("DBUS_SYSTEM_BUS_ADDRESS", format!("unix:path={}", self.home().join("system-bus").display()));
         self.spawn(&mut command, "mesh")
     }
 
-    /// A program in the node's network namespace. The other namespaces, and with them `/sys/fs/cgroup`, stay the host's.
+    /// Builds a command that runs in the node's network namespace. It shares the host's other namespaces, and so its
+    /// `/sys/fs/cgroup`.
     fn inside(&self, program: &Path) -> Command {
         let mut command = Command::new("setsid");
         command.arg("nsenter").arg(format!("--net={}", namespace_path(&self.namespace()).display())).arg(program);
@@ -271,7 +272,7 @@ impl Node<'_> {
         let log = log.with_context(|| path.display().to_string())?;
         let command = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let mut child = command.spawn().with_context(|| format!("cannot run {name}"))?;
-        // Reaped by a thread: it may outlive this command, and must not stay a zombie while it does not.
+        // Reap the child in a thread, so that it does not become a zombie if it exits before this command.
         std::thread::spawn(move || child.wait());
         Ok(())
     }

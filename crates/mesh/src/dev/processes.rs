@@ -1,4 +1,4 @@
-//! The processes in a set of network namespaces, found by looking: nothing has to be remembered about them.
+//! Finds and kills the processes in a set of network namespaces by scanning `/proc`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,27 +14,27 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::process::{PidfdFlags, pidfd_open, pidfd_send_signal};
 
-/// How long killed processes may take to go: the kernel takes their memory and mounts down first.
+/// How long killed processes may take to exit. The kernel first releases their memory and mounts.
 const END_LIMIT: Duration = Duration::from_secs(20);
 
-/// A process.
+/// A process found in `/proc`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Process {
-    /// Its id.
+    /// The process ID.
     pub(crate) pid: i32,
-    /// Its command line.
+    /// The command line.
     pub(crate) words: Vec<String>,
 }
 
-/// Identifies a namespace: the file that stands for it.
+/// Identifies a namespace by the device and inode of its file.
 pub(crate) type NamespaceId = (u64, u64);
 
-/// Which namespace a file (`/run/netns/...`, `/proc/.../ns/net`) stands for.
+/// Returns the namespace that a file such as `/run/netns/NAME` or `/proc/PID/ns/net` refers to.
 pub(crate) fn namespace(path: &Path) -> Option<NamespaceId> {
     fs::metadata(path).ok().map(|file| (file.dev(), file.ino()))
 }
 
-/// All processes in these network namespaces.
+/// Returns all processes in these network namespaces.
 pub(crate) fn within(namespaces: &BTreeSet<NamespaceId>) -> Result<Vec<Process>> {
     let mut found = Vec::new();
     for entry in fs::read_dir("/proc")?.flatten() {
@@ -49,15 +49,17 @@ pub(crate) fn within(namespaces: &BTreeSet<NamespaceId>) -> Result<Vec<Process>>
     Ok(found)
 }
 
-/// Sends a signal; a process that has ended meanwhile is no matter.
+/// Sends a signal to each process, ignoring those that have already exited.
 pub(crate) fn signal(processes: &[Process], signal: Signal) {
     for process in processes {
         let _ = kill(Pid::from_raw(process.pid), signal);
     }
 }
 
-/// Kills what `look` finds until it finds nothing; returns how many that were. Then no thread of theirs is left, and what they
-/// had opened or locked is free: `/proc` alone would show a process as empty before that.
+/// Kills the processes that `find` returns until there are none, and returns how many were killed.
+///
+/// Waits on a pidfd for each, so that all its threads are gone and its files and locks are released. `/proc` stops
+/// showing a process's namespace earlier than that.
 pub(super) fn kill_until_gone(look: impl Fn() -> Result<Vec<Process>>) -> Result<usize> {
     let deadline = Instant::now() + END_LIMIT;
     let mut killed = BTreeSet::new();
@@ -66,21 +68,21 @@ pub(super) fn kill_until_gone(look: impl Fn() -> Result<Vec<Process>>) -> Result
         if alive.is_empty() {
             return Ok(killed.len());
         }
-        // All of them first: they end side by side.
+        // Signal all of them before waiting, so that they exit in parallel.
         let ending = alive.iter().map(killed_one).collect::<Result<Vec<_>, _>>()?;
         for (process, ending) in alive.iter().zip(ending) {
-            ensure!(ending.is_none_or(|ending| ended(&ending, deadline)), "{process:?} does not end");
+            ensure!(ending.is_none_or(|ending| ended(&ending, deadline)), "{process:?} did not exit");
             killed.insert(process.pid);
         }
     }
 }
 
-/// Kills a process; `None` where it is gone already.
+/// Kills a process and returns its pidfd, or `None` if it is already gone.
 fn killed_one(process: &Process) -> rustix::io::Result<Option<OwnedFd>> {
     let Some(pid) = rustix::process::Pid::from_raw(process.pid) else { return Ok(None) };
     match pidfd_open(pid, PidfdFlags::empty()) {
         Ok(ending) => {
-            // One that is ending anyway is as good.
+            // This fails harmlessly if the process is already exiting.
             let _ = pidfd_send_signal(&ending, rustix::process::Signal::KILL);
             Ok(Some(ending))
         }
@@ -89,7 +91,7 @@ fn killed_one(process: &Process) -> rustix::io::Result<Option<OwnedFd>> {
     }
 }
 
-/// Whether a process (pidfd_open(2)) ends before the deadline.
+/// Returns whether the process behind a pidfd exits before the deadline.
 fn ended(process: &OwnedFd, deadline: Instant) -> bool {
     loop {
         let left = Timespec::try_from(deadline.saturating_duration_since(Instant::now())).ok();

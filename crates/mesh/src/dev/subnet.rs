@@ -1,5 +1,5 @@
-//! Which /24 of 10.89.0.0/16 a sandbox has, and which /64 of fd00:10:89::/48 if it has both families: a file for each that is
-//! taken, so that two that start at once differ.
+//! Allocates each sandbox a /24 of 10.89.0.0/16 and, for dual-stack, a /64 of fd00:10:89::/48. Each allocation is a
+//! file, so sandboxes that start concurrently get different subnets.
 
 use std::fs::{self, OpenOptions};
 use std::io::{ErrorKind, Write};
@@ -12,7 +12,7 @@ fn files(run: &Path) -> PathBuf {
     run.join(".subnets")
 }
 
-/// Takes a free one for a sandbox.
+/// Allocates a free subnet to a sandbox.
 pub(super) fn take(run: &Path, name: &str) -> Result<u8> {
     let folder = files(run);
     for subnet in 1..=u8::MAX {
@@ -23,45 +23,46 @@ pub(super) fn take(run: &Path, name: &str) -> Result<u8> {
                 file.write_all(name.as_bytes())?;
                 return Ok(subnet);
             }
-            // Left by a sandbox of this name whose description is gone.
+            // Left by an earlier sandbox with this name whose `dev.json` is gone.
             Err(_) if fs::read_to_string(&path).is_ok_and(|holder| holder == name) => return Ok(subnet),
-            // Another sandbox's; or the last one just left and took the folder with it.
+            // Either another sandbox holds it, or the last sandbox was just removed together with the directory.
             Err(error) if matches!(error.kind(), ErrorKind::AlreadyExists | ErrorKind::NotFound) => {}
             Err(error) => return Err(error).with_context(|| path.display().to_string()),
         }
     }
-    bail!("all subnets are taken: `mesh dev down --all` frees them")
+    bail!("all subnets are in use: run `mesh dev down --all` to free them")
 }
 
-/// Gives it back.
+/// Releases a subnet.
 pub(super) fn free(run: &Path, subnet: u8) -> Result<()> {
     match fs::remove_file(files(run).join(subnet.to_string())) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
         _ => {}
     }
-    // Only the last sandbox leaves it empty.
+    // This succeeds only after the last subnet is released.
     let _ = fs::remove_dir(files(run));
     Ok(())
 }
 
-/// The host's address in it, and the nodes' gateway.
+/// Returns the host's address in the subnet, which is the nodes' gateway.
 pub(super) fn gateway(subnet: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 89, subnet, 1)
 }
 
-/// The address of a node, from .11 on.
+/// Returns a node's address. Addresses start at .11.
 pub(super) fn address(subnet: u8, node: u16) -> Ipv4Addr {
     let last = u8::try_from(10 + node).unwrap_or(u8::MAX);
     Ipv4Addr::new(10, 89, subnet, last)
 }
 
-/// The address that `mesh chaos readdress` gives a node. They lie above those of the 200 nodes, so only 44 nodes have one.
+/// Returns the address that `mesh chaos readdress` assigns. Spare addresses lie above those of the 200 nodes, so only
+/// 44 nodes have one.
 pub(super) fn spare_address(subnet: u8, node: u16) -> Option<Ipv4Addr> {
     let last = u8::try_from(210 + node).ok().filter(|last| *last < u8::MAX)?;
     Some(Ipv4Addr::new(10, 89, subnet, last))
 }
 
-/// The IPv6 address beside one of these.
+/// Returns the IPv6 address that corresponds to a sandbox's IPv4 address.
 pub(super) fn beside(address: Ipv4Addr) -> Ipv6Addr {
     let [.., subnet, last] = address.octets();
     Ipv6Addr::new(0xfd00, 0x10, 0x89, subnet.into(), 0, 0, 0, last.into())
@@ -72,12 +73,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_sandboxes_never_share_a_subnet_and_a_freed_one_comes_back() {
-        let run = tempfile::tempdir().expect("a folder");
-        let take = |name| take(run.path(), name).expect("one is free");
+    fn allocates_distinct_subnets_and_reuses_freed_ones() {
+        let run = tempfile::tempdir().expect("a directory");
+        let take = |name| take(run.path(), name).expect("a free subnet");
         assert_eq!([take("a"), take("b"), take("a")], [1, 2, 1]);
         free(run.path(), 1).expect("freed");
-        free(run.path(), 1).expect("freed twice is no matter");
+        free(run.path(), 1).expect("freeing twice succeeds");
         assert_eq!(take("c"), 1);
         assert_eq!((gateway(7), address(7, 1)), (Ipv4Addr::new(10, 89, 7, 1), Ipv4Addr::new(10, 89, 7, 11)));
         assert_eq!(beside(address(7, 1)).to_string(), "fd00:10:89:7::b");

@@ -1,67 +1,68 @@
-//! Which events are written, counted or dropped. Pure: time is an argument. Main type: [`Correlator`].
+//! Decides whether an Event is written, counted or dropped. The time is passed in as an argument.
 //!
-//! Upstream's rules and numbers: equal events are one with a count; from the tenth on that differs only in its text, within ten
-//! minutes, they become one; more than a burst of 25 about an object are dropped, but for one in five minutes.
+//! The rules and numbers are upstream's. Identical Events become one with a count. From the tenth Event within ten
+//! minutes that differs only in its message, they are combined. After a burst of 25 Events about one object, only one
+//! every five minutes is written.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 
-/// Events and objects remembered of each sort; past it the memory begins anew, and an event may be written twice.
+/// Maximum entries per map. A full map is cleared, so an Event may then be written twice.
 const REMEMBERED_MAX: usize = 4096;
 
-/// Events that differ only in their text, from which on they become one.
+/// The number of Events differing only in their message at which they are combined.
 const SIMILAR_MAX: usize = 10;
 
-/// How long similar events count together.
+/// The window within which similar Events are combined.
 const SIMILAR_WINDOW: SignedDuration = SignedDuration::from_mins(10);
 
-/// Events about one object that are written at once.
+/// The burst size per object.
 const BURST: f64 = 25.0;
 
-/// Seconds after which one more may be written.
+/// Seconds to refill one token.
 const REFILL_SECONDS: f64 = 300.0;
 
-/// What an event says.
+/// The fields that identify an Event.
 #[derive(Clone, Debug)]
 pub(super) struct Fact {
-    /// About what, and who says it.
+    /// The involved object and the reporting component.
     pub(super) object: String,
-    /// About which part of it.
+    /// The field path within the object.
     pub(super) part: String,
     /// `Normal` or `Warning`.
     pub(super) kind: &'static str,
-    /// As `Started`.
+    /// The reason, such as `Started`.
     pub(super) reason: String,
-    /// For people.
+    /// The message.
     pub(super) message: String,
 }
 
-/// Where an event is remembered.
+/// The key under which an Event is counted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Slot(String);
 
-/// What is to be done.
+/// The decision for an Event.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Verdict {
-    /// Nothing.
+    /// Drop it.
     Drop,
     /// Write it.
     Tell(Told),
 }
 
-/// An event as it is written.
+/// An Event to write.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Told {
-    /// The name of the one that is there already.
+    /// The name of the existing Event to update.
     pub(super) name: Option<String>,
-    /// How many there are now.
+    /// The number of occurrences.
     pub(super) count: u32,
-    /// When the first was.
+    /// The time of the first occurrence.
     pub(super) first: Timestamp,
-    /// Its text.
+    /// The message.
     pub(super) message: String,
-    /// To be told what becomes of it.
+    /// The key for reporting the result of the write.
     pub(super) slot: Slot,
 }
 
@@ -84,7 +85,7 @@ struct Bucket {
     at: Timestamp,
 }
 
-/// Remembers events.
+/// Tracks recent Events.
 #[derive(Debug, Default)]
 pub(super) struct Correlator {
     counted: BTreeMap<Slot, Counted>,
@@ -93,33 +94,33 @@ pub(super) struct Correlator {
 }
 
 impl Correlator {
-    /// What is to be done with an event.
+    /// Decides whether to write an Event.
     pub(super) fn judge(&mut self, fact: Fact, now: Timestamp) -> Verdict {
         let (message, slot) = self.aggregate(&fact, now);
         bound(&mut self.counted);
         let counted = self.counted.entry(slot.clone()).or_insert(Counted { name: None, count: 0, first: now });
         counted.count += 1;
         let Counted { name, count, first } = counted.clone();
-        // What is dropped counts all the same: the next that is written tells of it.
+        // A dropped Event is still counted, and the next write includes it.
         match self.admits([&fact.object, fact.kind].join("\u{1f}"), now) {
             true => Verdict::Tell(Told { name, count, first, message, slot }),
             false => Verdict::Drop,
         }
     }
 
-    /// An event is stored under this name.
+    /// Records the name under which an Event was stored.
     pub(super) fn written(&mut self, slot: &Slot, name: &str) {
         if let Some(counted) = self.counted.get_mut(slot) {
             counted.name = Some(name.to_owned());
         }
     }
 
-    /// An event was not stored.
+    /// Forgets an Event that could not be stored.
     pub(super) fn forget(&mut self, slot: &Slot) {
         self.counted.remove(slot);
     }
 
-    /// Its text and where it is remembered, once it is seen beside similar ones.
+    /// Returns the message and key of an Event after combining it with similar ones.
     fn aggregate(&mut self, fact: &Fact, now: Timestamp) -> (String, Slot) {
         let key = [&fact.object, fact.kind, &fact.reason].join("\u{1f}");
         bound(&mut self.similar);
@@ -129,7 +130,7 @@ impl Correlator {
             similar.messages.clear();
         }
         similar.last = now;
-        // One place is never taken: whatever would take it is one too many.
+        // The message that would reach the limit is never stored, because it is the first to be combined.
         if !similar.messages.contains(&fact.message) && similar.messages.len() + 1 >= SIMILAR_MAX {
             return (format!("(combined from similar events): {}", fact.message), Slot(key));
         }
@@ -177,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_events_are_counted_once_written() {
+    fn counts_identical_events() {
         let mut correlator = Correlator::default();
         let first = told(&mut correlator, "a", 0);
         assert_eq!((first.name, first.count), (None, 1));
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn many_similar_events_become_one() {
+    fn combines_many_similar_events() {
         let mut correlator = Correlator::default();
         for number in 1..10 {
             assert_eq!(told(&mut correlator, &number.to_string(), 0).message, number.to_string());
@@ -199,12 +200,12 @@ mod tests {
         correlator.written(&tenth.slot, "pod.2");
         let next = told(&mut correlator, "y", 2);
         assert_eq!((next.name.as_deref(), next.count), (Some("pod.2"), 2));
-        assert_eq!(told(&mut correlator, "9", 3).message, "9", "one that is known is none of them");
+        assert_eq!(told(&mut correlator, "9", 3).message, "9", "a known message is not combined");
         assert_eq!(told(&mut correlator, "z", 2000).message, "z");
     }
 
     #[test]
-    fn a_flood_about_one_object_is_dropped_and_trickles_on() {
+    fn rate_limits_events_per_object() {
         let mut correlator = Correlator::default();
         let dropped =
             (0..30).map(|_| correlator.judge(fact("a"), at(0))).filter(|verdict| *verdict == Verdict::Drop).count();

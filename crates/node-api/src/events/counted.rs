@@ -1,4 +1,4 @@
-//! Writes events with a `count`, as upstream's recorder of core v1. Main type: [`Writer`].
+//! Writes Events with a `count`, like upstream's core v1 recorder.
 
 use api::meta;
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use tracing::debug;
 use super::correlator::{Correlator, Fact, Told, Verdict};
 use super::{Event, Sink, shortened};
 
-/// See the file's head.
+/// The background task that correlates and writes Events.
 pub(super) struct Writer<S> {
     sink: S,
     host: String,
@@ -40,16 +40,16 @@ impl<S: Sink> Writer<S> {
             let last = meta::time(event.at);
             let patch = json!({ "count": told.count, "lastTimestamp": last, "message": shortened(&told.message) });
             match self.sink.patch(event.namespace(), name, &patch).await {
-                // It has expired meanwhile.
+                // The Event has expired, so create a new one.
                 Err(error) if error.code() == 404 => {}
-                Err(error) => return debug!(reason = event.reason, %error, "event not counted"),
+                Err(error) => return debug!(reason = event.reason, %error, "cannot update event count"),
                 Ok(_) => return,
             }
         }
         match self.sink.create(&self.object(event, &told)).await {
             Ok(made) => self.correlator.written(&told.slot, meta::name(&made)),
             Err(error) => {
-                debug!(reason = event.reason, %error, "event not written");
+                debug!(reason = event.reason, %error, "cannot write event");
                 self.correlator.forget(&told.slot);
             }
         }

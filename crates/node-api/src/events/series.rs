@@ -1,7 +1,7 @@
-//! Writes events as series, as upstream's recorder of events.k8s.io. Main types: [`Writer`], and [`Series`], which decides.
+//! Writes Events as series, like upstream's events.k8s.io recorder.
 //!
-//! The first of equal events is written, and with the second that they are a series; then how many there are only now and
-//! then, and once it has ended.
+//! The first occurrence creates the Event, and the second turns it into a series. After that, the count is written only
+//! periodically and when the series ends.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,19 +17,19 @@ use tracing::debug;
 
 use super::{Event, Sink, shortened};
 
-/// A series without another event for so long has ended; also how often that is looked for.
+/// A series ends after this long without an occurrence. Also the interval of that check.
 const ENDS_AFTER: Duration = Duration::from_secs(6 * 60);
 
-/// How often a series that goes on is told anew, lest it expires.
+/// How often an ongoing series is rewritten, so that it does not expire.
 const TOLD_EVERY: SignedDuration = SignedDuration::from_mins(30);
 
-/// Events remembered; past it the memory begins anew, and an event may be written twice.
+/// Maximum number of tracked Events. A full map is cleared, so an Event may then be written twice.
 const REMEMBERED_MAX: usize = 4096;
 
-/// Events written at once: each pod that is placed has one, and they share commits.
+/// Maximum number of concurrent writes. Every scheduled pod has an Event, and concurrent writes share commits.
 const WRITES_AT_ONCE: usize = 64;
 
-/// See the file's head.
+/// The background task that writes series.
 pub(super) struct Writer<S> {
     sink: Arc<S>,
     host: String,
@@ -37,22 +37,22 @@ pub(super) struct Writer<S> {
     writes: JoinSet<()>,
 }
 
-/// Equal events.
+/// A series of identical Events.
 #[derive(Clone, Debug, PartialEq)]
 struct Known {
-    /// The first, as it was written.
+    /// The first Event, as written.
     event: Value,
     count: u32,
     last: Timestamp,
     told_at: Timestamp,
 }
 
-/// Remembers events. Pure: time is an argument.
+/// Tracks series. The time is passed in as an argument.
 #[derive(Debug, Default)]
 struct Series(BTreeMap<String, Known>);
 
 impl Series {
-    /// What is to be written because of one more event; nothing where counting it is enough.
+    /// Counts an occurrence. Returns the series if it must be written now.
     fn judge(&mut self, key: String, event: Value, now: Timestamp) -> Option<Known> {
         if let Some(known) = self.0.get_mut(&key) {
             known.count += 1;
@@ -67,7 +67,7 @@ impl Series {
         Some(known)
     }
 
-    /// The series that are to be told now: those that have ended, which are forgotten, and those told of long ago.
+    /// Returns the series to write now: those that have ended, which are also removed, and those due for a refresh.
     fn due(&mut self, now: Timestamp) -> Vec<Known> {
         let mut due = Vec::new();
         self.0.retain(|_, known| {
@@ -135,7 +135,7 @@ async fn write(sink: Arc<impl Sink>, known: Known) {
     let written = match known.count {
         1 => sink.create(&known.event).await,
         _ => match sink.patch(namespace, name, &json!({ "series": known.series() })).await {
-            // It has expired meanwhile, or is not there yet.
+            // The Event has expired or has not been created yet.
             Err(error) if error.code() == 404 => {
                 let mut event = known.event.clone();
                 event["series"] = known.series();
@@ -145,11 +145,12 @@ async fn write(sink: Arc<impl Sink>, known: Known) {
         },
     };
     if let Err(error) = written {
-        debug!(%error, name, "event not written");
+        debug!(%error, name, "cannot write event");
     }
 }
 
-/// Upstream has the object's version in place of the message. Ours changes with news and not with the telling of them.
+/// Upstream's key has the object's resource version instead of the message. The message changes only when something new
+/// happens, and not when the same thing is reported.
 fn key(event: &Event) -> String {
     [event.kind, event.action, &event.reason, &event.object(), &event.message].join("\u{1f}")
 }
@@ -159,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_events_are_one_series_that_is_told_when_it_begins_goes_on_and_ends() {
+    fn writes_series_at_start_refresh_and_end() {
         let at = |minute: i64| Timestamp::from_second(60 * minute).expect("a time");
         let mut series = Series::default();
         let mut told = |minute: i64, key: &str| {
@@ -173,6 +174,6 @@ mod tests {
         assert_eq!([told(0, "a"), told(1, "a"), told(2, "a"), told(3, "b")], [vec![1], vec![2], vec![], vec![1]]);
         let rest: Vec<u32> = (4..32).flat_map(|minute| told(minute, "a")).collect();
         assert_eq!(rest, [29], "after half an hour");
-        assert_eq!(told(38, "b"), [31, 1], "one has ended, the other was forgotten");
+        assert_eq!(told(38, "b"), [31, 1], "one series has ended and the other was removed");
     }
 }

@@ -56,14 +56,14 @@ fn overlapping_windows_are_charged_before_they_are_evaluated() {
 }
 
 #[test]
-fn the_product_of_a_join_is_charged() {
+fn join_product_is_charged() {
     let grid = Grid { start: 0, step: MINUTE, count: 2000 };
     let (result, _) = polled("m * on() group_left(minute) part", grid, usize::MAX);
     assert_eq!(result, Err(QueryError::TooLarge));
 }
 
 #[test]
-fn a_cancelled_query_stops_at_the_next_poll() {
+fn cancelled_query_stops_at_next_poll() {
     let grid = Grid { start: 0, step: 1000, count: 100 };
     for polls_max in [0, 10, 1000, 10_000] {
         let stopped = polled("sum(quantile_over_time(0.5, m[1h])) + sum(m)", grid, polls_max);
@@ -115,7 +115,7 @@ fn largest_query(random: &mut Random, leaf: &str) -> String {
 }
 
 #[test]
-fn the_largest_legal_queries_stay_within_their_budget() {
+fn largest_legal_queries_stay_within_budget() {
     // A fraction of the real limits, to keep the test short, and half of the stack of a blocking thread.
     const MEMORY_MAX: usize = 16 << 20;
     const WORK_MAX: usize = 10_000_000;

@@ -56,11 +56,11 @@ fn recorded_names_are_evaluated_at_query_time() {
     check("sum by (kind) (both:max)", "{kind=a} 6; {kind=b} 4");
     check("max_over_time(pod:mem:sum{pod=\"a\"}[3m])", "{kind=m,pod=a} 6");
     check("nobody:said:so", "");
-    check("round:round", "round:round: more than 500 rules, or 8 within one another, are recorded");
+    check("round:round", "round:round: the query expands more than 500 rules, or more than 8 levels of nested rules");
 }
 
 #[test]
-fn a_namespaced_rule_reads_and_produces_only_its_own_series() {
+fn namespaced_rule_reads_and_produces_only_its_own_series() {
     let rules = Table::new(&[
         ["a", "t:sum", "sum(used)", ""],
         ["b", "t:sum", "sum(used)", ""],
@@ -84,7 +84,7 @@ fn a_namespaced_rule_reads_and_produces_only_its_own_series() {
 }
 
 #[test]
-fn a_broken_namespaced_rule_does_not_fail_the_query() {
+fn broken_namespaced_rule_does_not_fail_query() {
     let chained = format!("1{}", "[1:]".repeat(4000));
     let (long, fan_out) = ("1+".repeat(200_000), ["t:x"; 50].join("+"));
     for broken in ["sum(", "used{a=~'('}", "used + on() used[1m]", "t:x", &chained, &long, &fan_out] {

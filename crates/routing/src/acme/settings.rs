@@ -1,7 +1,7 @@
-//! What an operator sets for certificates on request: the ConfigMap [`NAME`] of `kube-system`. Main type: [`Settings`].
+//! The ACME settings, from the ConfigMap [`NAME`] in `kube-system`.
 //!
-//! Without `accept-terms: "true"` nobody is asked for anything: authorities want to hear that from a person. What cannot be read is told,
-//! and turns it off, too: it would be asked of the wrong authority.
+//! No CA is contacted without `accept-terms: "true"`, because CAs require a person to accept their terms. An invalid
+//! setting is reported and also disables ACME, so that the wrong CA is never used.
 
 use api::kinds::read::entries;
 use serde_json::Value;
@@ -9,7 +9,7 @@ use serde_json::Value;
 /// Name of the ConfigMap, in `kube-system`.
 pub const NAME: &str = "mesh-acme";
 
-/// The authority that is asked unless another one is set: Let's Encrypt.
+/// The default ACME directory: Let's Encrypt.
 pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
 const ACCEPT: &str = "accept-terms";
@@ -17,18 +17,18 @@ const EMAIL: &str = "email";
 const DIRECTORY: &str = "directory";
 const AUTHORITY: &str = "ca.crt";
 
-/// See the file's head.
+/// The parsed ACME settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// Whether an authority may be asked.
+    /// Whether certificates may be requested.
     pub enabled: bool,
-    /// Whom it writes to when something is wrong; may be empty.
+    /// The account's contact address. May be empty.
     pub email: String,
-    /// Where it is asked.
+    /// The ACME directory URL.
     pub directory: String,
-    /// Who vouches for it beside those that the system trusts; PEM.
+    /// PEM CA certificates to trust for the directory, in addition to the system's.
     pub authority: String,
-    /// What cannot be read, and why.
+    /// A message for each invalid setting.
     pub wrong: Vec<String>,
 }
 
@@ -49,19 +49,19 @@ impl Settings {
                 (EMAIL, address) => {
                     settings.email = address.to_owned();
                     let odd = !address.is_empty() && (!address.contains('@') || address.contains(char::is_whitespace));
-                    odd.then(|| format!("{address:?} is no address of mail"))
+                    odd.then(|| format!("{address:?} is not an email address"))
                 }
                 (DIRECTORY, url) => {
                     settings.directory = url.to_owned();
                     let odd = !url.starts_with("https://") || url.parse::<http::Uri>().is_err();
-                    odd.then(|| format!("{url:?} is no address that begins with https://"))
+                    odd.then(|| format!("{url:?} is not an https:// URL"))
                 }
                 (AUTHORITY, pem) => {
                     settings.authority = pem.to_owned();
                     let odd = !pem.is_empty() && !pem.contains("-----BEGIN CERTIFICATE-----");
-                    odd.then(|| "there is no certificate in it".to_owned())
+                    odd.then(|| "it contains no PEM certificate".to_owned())
                 }
-                _ => Some(format!("there is no such setting, only {ACCEPT}, {EMAIL}, {DIRECTORY} and {AUTHORITY}")),
+                _ => Some(format!("unknown setting; the settings are {ACCEPT}, {EMAIL}, {DIRECTORY} and {AUTHORITY}")),
             };
             settings.wrong.extend(wrong.map(|why| format!("{key}: {why}")));
         }
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_is_asked_before_a_person_agrees() {
+    fn disabled_unless_terms_accepted_and_valid() {
         for (data, enabled, wrong) in [
             (json!({}), false, ""),
             (json!({ "email": "a@a.test" }), false, ""),
@@ -86,11 +86,11 @@ mod tests {
             (
                 json!({ "accept-terms": "true", "directory": "http://a.test" }),
                 false,
-                "directory: \"http://a.test\" is no address",
+                "directory: \"http://a.test\" is not an https:// URL",
             ),
-            (json!({ "accept-terms": "true", "ca.crt": "x" }), false, "ca.crt: there is no certificate"),
+            (json!({ "accept-terms": "true", "ca.crt": "x" }), false, "ca.crt: it contains no PEM certificate"),
             (json!({ "accept-terms": "true", "email": "a" }), false, "email: \"a\" is no"),
-            (json!({ "accept-terms": "true", "eab": "a" }), false, "eab: there is no such setting"),
+            (json!({ "accept-terms": "true", "eab": "a" }), false, "eab: unknown setting"),
         ] {
             let read = Settings::read(Some(&json!({ "data": data })));
             assert_eq!(read.enabled, enabled, "{data}");

@@ -1,4 +1,4 @@
-//! Who wishes for which certificate, when it is due, and what authorities are answered.
+//! Tests certificate requests, renewal times and the challenge route.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -19,7 +19,7 @@ fn told(wishes: &Wishes) -> Vec<String> {
 }
 
 #[test]
-fn only_who_asks_has_certificates_made() {
+fn only_annotated_objects_request_certificates() {
     let spec = || {
         json!({
             "tls": [{ "hosts": ["A.test", "b.test"], "secretName": "one" }, { "secretName": "two" }, { "hosts": ["c.test"] }],
@@ -48,7 +48,7 @@ fn only_who_asks_has_certificates_made() {
 }
 
 #[test]
-fn what_no_authority_gives_is_told_with_the_remedy() {
+fn unissuable_certificate_reports_fix() {
     let wish =
         |hosts: &[&str]| Wish { hosts: hosts.iter().map(|host| (*host).to_owned()).collect(), ..Wish::default() };
     for (hosts, fault) in [(&["*.a.test"][..], "cert-manager"), (&["web"], "public DNS"), (&["10.0.0.1"], "public DNS")]
@@ -61,7 +61,7 @@ fn what_no_authority_gives_is_told_with_the_remedy() {
 }
 
 #[test]
-fn a_certificate_is_renewed_after_two_thirds_of_its_life() {
+fn renews_after_two_thirds_of_lifetime() {
     let mut params = CertificateParams::new(vec!["a.test".to_owned()]).unwrap();
     (params.not_before, params.not_after) = (date_time_ymd(2026, 1, 1), date_time_ymd(2026, 3, 31));
     let made = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
@@ -88,7 +88,7 @@ fn a_certificate_is_renewed_after_two_thirds_of_its_life() {
 }
 
 #[test]
-fn authorities_are_answered_whatever_else_a_host_has() {
+fn challenge_route_outranks_other_routes() {
     let path = |kind: &str, path: &str| json!({ "path": path, "pathType": kind, "backend": { "service": { "name": "web", "port": { "number": 80 } } } });
     let solver = "/.well-known/acme-challenge/theirs";
     let paths = json!([path("Prefix", "/"), path("ImplementationSpecific", "/(.*)"), path("Exact", solver)]);

@@ -1,4 +1,4 @@
-//! The hosts that an administrator lets further namespaces claim. Main type: [`Sharing`].
+//! The hosts that an administrator allows additional namespaces to claim.
 
 use std::collections::{BTreeMap, BTreeSet};
 

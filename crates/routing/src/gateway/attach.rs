@@ -1,4 +1,4 @@
-//! Routes and the Gateways that they name: which of their listeners take them, and for which hosts. Main function: [`attach`]. Spec:
+//! Attaches routes to their parent Gateways: determines which listeners accept them and for which hosts. See
 //! <https://gateway-api.sigs.k8s.io/reference/spec/#parentreference>.
 
 use std::collections::BTreeMap;
@@ -17,33 +17,33 @@ use crate::host;
 use crate::regex::budget;
 use crate::source::{Dedicated, LEVEL, Name, Route, Rule, Source};
 
-/// Kinds of routes, by their plurals.
+/// The route resources.
 pub(super) const ROUTES: [&str; 3] = ["httproutes", "grpcroutes", "tlsroutes"];
 
-/// What the rules of a route come to.
+/// The translated rules of a route.
 #[derive(Default)]
 pub(super) struct Read {
     pub(super) rules: Vec<Rule>,
-    /// Why it is not accepted as it is.
+    /// Why the route is not accepted.
     pub(super) refused: Option<Fault>,
-    /// What it refers to in vain.
+    /// A reference that cannot be resolved.
     pub(super) unresolved: Option<Fault>,
-    /// The memory of its regular expressions.
+    /// Memory used by its regular expressions.
     pub(super) regex_bytes: usize,
 }
 
-/// A route that names Gateways of ours, or did.
+/// A route that refers to one of mesh's Gateways, or used to.
 #[derive(Debug)]
 pub(super) struct Attached {
-    /// What is said of it, by Gateway.
+    /// Its status for each parent.
     pub(super) parents: Vec<Value>,
-    /// What of it is served.
+    /// The part of it that is served.
     pub(super) source: Option<Source>,
-    /// The Gateways' listeners that take it, by their places.
+    /// The indexes of the listeners that accept it, by Gateway.
     pub(super) places: BTreeMap<Name, Vec<usize>>,
 }
 
-/// Attaches a route to the Gateways of ours that it names; `None` where it has nothing to do with any.
+/// Attaches a route to the mesh Gateways that it refers to. Returns `None` if it is unrelated to them.
 pub(super) fn attach(
     plural: &str,
     route: &Value,
@@ -113,7 +113,7 @@ fn read_rules(plural: &str, route: &Value, looking: &Looking<'_>) -> Read {
     Read { refused: read.refused.or(invalid), regex_bytes: usage.bytes, ..read }
 }
 
-/// Serves a route where its Gateway is reached.
+/// Adds a route to the shared or dedicated addresses of its Gateway.
 fn add(source: &mut Source, gateway: &Gateway, route: Route) {
     match gateway.is_dedicated() {
         true => {
@@ -123,7 +123,7 @@ fn add(source: &mut Source, gateway: &Gateway, route: Route) {
     }
 }
 
-/// The listeners that take a route, by their places, and for which hosts; or the reason why none does.
+/// Returns the indexes of the listeners that accept a route, each with its hosts, or the reason why none does.
 fn choose(
     gateway: &Gateway,
     parent: &Value,
@@ -152,7 +152,7 @@ fn choose(
     if both.is_empty() { Err("NoMatchingListenerHostname") } else { Ok(both) }
 }
 
-/// Whether every host of the second pattern is one of the first.
+/// Returns whether every host that matches `narrow` also matches `wide`.
 pub(super) fn covers(wide: &str, narrow: &str) -> bool {
     match narrow.strip_prefix("**") {
         Some(suffix) => wide.is_empty() || wide.strip_prefix("**").is_some_and(|wide| suffix.ends_with(wide)),
@@ -161,7 +161,7 @@ pub(super) fn covers(wide: &str, narrow: &str) -> bool {
     }
 }
 
-/// The hosts that a listener and a route have in common.
+/// Returns the intersection of a listener's and a route's hosts.
 fn common(listener: &str, route: &[String]) -> Vec<String> {
     if route.is_empty() {
         return vec![listener.to_owned()];

@@ -1,5 +1,4 @@
-//! GatewayClasses of ours, and what they tell that their Gateways can. Main function: [`status`]. Spec:
-//! <https://gateway-api.sigs.k8s.io/geps/gep-2162/>.
+//! The status and supported features of mesh's GatewayClasses. See <https://gateway-api.sigs.k8s.io/geps/gep-2162/>.
 
 use api::kinds::read::text;
 use api::meta;
@@ -7,13 +6,14 @@ use serde_json::{Value, json};
 
 use super::{CONTROLLER, condition};
 
-/// With the value `dedicated`, each Gateway of the class has addresses of its own.
+/// If this annotation is `dedicated`, each Gateway of the class gets its own addresses.
 const ADDRESSES: &str = "mesh.dev/addresses";
 
-/// Its values that mean the nodes' addresses. Any other counts as `dedicated`: a slip must neither take addresses away nor open routes at the nodes'.
+/// The values that select the nodes' addresses. Any other value counts as `dedicated`, so that a typo neither removes
+/// addresses nor exposes routes on the nodes.
 const SHARED: [&str; 2] = ["", "shared"];
 
-/// By the names that upstream's conformance suite runs its tests for.
+/// Feature names as the upstream conformance suite uses them.
 const FEATURES: &[&str] = &[
     "GRPCRoute",
     "GRPCRouteNamedRouteRule",
@@ -51,7 +51,7 @@ const FEATURES: &[&str] = &[
     "TLSRoute",
 ];
 
-/// Those that take addresses of a Gateway's own.
+/// Features that require dedicated addresses.
 const OF_DEDICATED: &[&str] = &[
     "GatewayAddressEmpty",
     "GatewayHTTPSListenerDetectMisdirectedRequests",
@@ -63,7 +63,7 @@ pub(super) fn is_ours(class: &Value) -> bool {
     text(class, "/spec/controllerName") == CONTROLLER
 }
 
-/// Whether it is ours, and gives each Gateway addresses of its own.
+/// Returns whether the class belongs to mesh and gives each Gateway its own addresses.
 pub(super) fn is_dedicated(class: &Value) -> bool {
     is_ours(class) && !SHARED.contains(&addresses(class))
 }
@@ -75,14 +75,14 @@ fn addresses(class: &Value) -> &str {
 fn message(class: &Value) -> String {
     match addresses(class) {
         value if value == "dedicated" || SHARED.contains(&value) => "Mesh serves Gateways of this class".to_owned(),
-        value => format!("{ADDRESSES}: {value:?} is taken for `dedicated`: write that, or `shared`"),
+        value => format!("{ADDRESSES}: {value:?} is treated as `dedicated`: use `dedicated` or `shared`"),
     }
 }
 
-/// Of a class of ours.
+/// Returns the status of a mesh GatewayClass.
 pub(super) fn status(class: &Value) -> Value {
     let mut features = [FEATURES, if is_dedicated(class) { OF_DEDICATED } else { &[] }].concat();
-    // The API wants them in order.
+    // The API requires sorted features.
     features.sort_unstable();
     json!({
         "conditions": [condition("Accepted", true, "Accepted", &message(class), class)],
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slip_in_the_annotation_is_named_and_costs_no_address() {
+    fn annotation_typo_is_reported_and_treated_as_dedicated() {
         for (value, expect) in [("shared", (false, false)), ("dedicated", (true, false)), ("Dedicatd", (true, true))] {
             let class = json!({ "metadata": { "annotations": { ADDRESSES: value } }, "spec": { "controllerName": CONTROLLER } });
             let is_named = text(&status(&class), "/conditions/0/message").contains(value);

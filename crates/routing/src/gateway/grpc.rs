@@ -1,4 +1,4 @@
-//! Rules of GRPCRoutes: a method is a path (`/package.Service/Method`), spoken in HTTP/2. Main function: [`read`]. Spec:
+//! Translates GRPCRoute rules. A method becomes the path `/package.Service/Method`, and backends use HTTP/2. See
 //! <https://gateway-api.sigs.k8s.io/reference/spec/#grpcrouterule>.
 
 use api::kinds::read::{items, text};

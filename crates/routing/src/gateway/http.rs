@@ -1,4 +1,4 @@
-//! Rules of HTTPRoutes. Main function: [`read`]. Spec: <https://gateway-api.sigs.k8s.io/reference/spec/#httprouterule>.
+//! Translates HTTPRoute rules. See <https://gateway-api.sigs.k8s.io/reference/spec/#httprouterule>.
 
 use api::kinds::read::{items, text};
 use api::meta;
@@ -12,16 +12,16 @@ use crate::source::{
     Speaks, ValueMatch,
 };
 
-/// A million: what shares of requests are counted in.
+/// The denominator of request fractions.
 const MILLION: u64 = 1_000_000;
 
-/// Time between two attempts unless a rule says, in milliseconds: as Envoy.
+/// The default retry backoff in milliseconds, as in Envoy.
 const BACKOFF: u64 = 25;
 
-/// How long browsers remember a preflight unless a filter says, in seconds: the Fetch Standard's default.
+/// The default preflight cache time in seconds, as in the Fetch Standard.
 const MAX_AGE: u64 = 5;
 
-/// What a route's rules refer to.
+/// Translates a route's rules and resolves their references.
 pub(super) struct Reader<'a> {
     pub(super) from: From<'a>,
     pub(super) looking: &'a Looking<'a>,
@@ -41,7 +41,7 @@ pub(super) fn read(route: &Value, looking: &Looking<'_>) -> Read {
     Read { rules, ..reader.read }
 }
 
-/// Reads a TLSRoute: bytes go to its backends as they come.
+/// Reads a TLSRoute, whose bytes are passed through to its backends.
 pub(super) fn read_tls(route: &Value, looking: &Looking<'_>) -> Read {
     let from = From { kind: "TLSRoute", namespace: meta::namespace(route) };
     let mut reader = Reader { from, looking, speaks: Speaks::Http1, read: Read::default() };
@@ -63,18 +63,18 @@ impl Reader<'_> {
         }
     }
 
-    /// One that cannot be reached has no name, and answers 500.
+    /// Resolves a backend reference. An invalid backend gets an empty name, which makes the proxy respond with 500.
     fn backend(&mut self, reference: &Value) -> Backend {
         let service = reference::name(reference, self.from.namespace);
         let port = reference.get("port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
         let is_service = text(reference, "/group").is_empty() && ["", "Service"].contains(&text(reference, "/kind"));
         let words = format!("{}/{}", service.namespace, service.name);
         let fault = if !is_service {
-            Some(("InvalidKind", format!("{words} is no Service")))
+            Some(("InvalidKind", format!("{words} is not a Service")))
         } else if !reference::allowed(self.from, "Service", &service, self.looking) {
             Some(("RefNotPermitted", format!("no ReferenceGrant allows Service {words}")))
         } else if self.looking.get("services", &service).is_none() {
-            Some(("BackendNotFound", format!("there is no Service {words}")))
+            Some(("BackendNotFound", format!("Service {words} does not exist")))
         } else {
             None
         };
@@ -133,12 +133,12 @@ fn matches(one: &Value) -> Match {
     }
 }
 
-/// Of several conditions on one name the first counts.
+/// Reads header or query matches. If several have the same name, the first wins.
 pub(super) fn values(one: &Value, pointer: &str) -> Vec<ValueMatch> {
     let mut all: Vec<ValueMatch> = Vec::new();
     for value in items(one, pointer) {
         let name = text(value, "/name");
-        // Names of headers have no case, those of parameters do.
+        // Header names are case-insensitive, and query parameter names are not.
         let name = if pointer == "/headers" { name.to_ascii_lowercase() } else { name.to_owned() };
         if !all.iter().any(|known| known.name == name) {
             let regex = text(value, "/type") == "RegularExpression";
@@ -196,7 +196,7 @@ fn path_change(of: &Value) -> Option<PathChange> {
     }
 }
 
-/// The share of requests that is copied; all unless it says.
+/// Returns the fraction of requests to mirror, per million. The default is all.
 fn share(mirror: &Value) -> u32 {
     let number = |pointer: &str| mirror.pointer(pointer).and_then(Value::as_u64);
     let share = match (number("/percent"), number("/fraction/numerator")) {
@@ -207,7 +207,7 @@ fn share(mirror: &Value) -> u32 {
     u32::try_from(share.min(MILLION)).unwrap_or_default()
 }
 
-/// A span as the Gateway API writes it, such as `1h10m30s` or `500ms`, in milliseconds (GEP-2257). Zero is no limit.
+/// Parses a Gateway API duration (GEP-2257), such as `1h10m30s` or `500ms`, into milliseconds. Zero means no limit.
 fn duration(text: &str) -> Option<u64> {
     let (mut total, mut rest) = (0_u64, text);
     while !rest.is_empty() {
@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_are_read_as_the_gateway_api_writes_them() {
+    fn parses_gateway_api_durations() {
         for (text, expect) in
             [("", None), ("0s", None), ("500ms", Some(500)), ("1h2m3s", Some(3_723_000)), ("1x", None), ("5", None)]
         {

@@ -1,7 +1,7 @@
-//! All Gateways and routes, judged once and then as they change. Main type: [`Judge`].
+//! Evaluates all Gateways and routes once, and then incrementally.
 //!
-//! Whatever is judged notes what it looked at, there or not. So a change costs what hangs on it: a route costs itself, a Service the
-//! routes that name it, a Gateway its own routes.
+//! Each evaluation records the objects that it looked up, including missing ones. A change therefore re-evaluates only
+//! its dependents: a route only itself, a Service the routes that refer to it, and a Gateway its routes.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -17,28 +17,28 @@ use crate::entrance::Entrance;
 use crate::registry::Findings;
 use crate::source::{Name, Source};
 
-/// Kinds of others that matter here.
+/// The core resources that Gateways and routes depend on.
 const CORE: [&str; 3] = ["namespaces", "secrets", "services"];
 
 pub(super) const CLASSES: &str = "gatewayclasses";
 pub(super) const GATEWAYS: &str = "gateways";
 const GRANTS: &str = "referencegrants";
 
-/// An object, by its kind's plural and its name.
+/// Identifies an object by resource and name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
     /// One of [`PLURALS`], or `namespaces`, `secrets`, `services`, `ingresses`.
     pub plural: &'static str,
-    /// Its name; without a namespace where it is in none.
+    /// The object's name. The namespace is empty for cluster-scoped objects.
     pub name: Name,
 }
 
 impl Key {
-    /// Of an object that may matter; `None` for all other kinds.
+    /// Returns the key of an object, or `None` if its resource is irrelevant here.
     #[must_use]
     pub fn new(plural: &str, namespace: &str, name: &str) -> Option<Self> {
         let plural = PLURALS.into_iter().chain(CORE).find(|known| *known == plural)?;
-        // Those of a namespace are looked at together.
+        // The ReferenceGrants of a namespace are tracked as one dependency.
         Some(Self { plural, name: Name::new(namespace, if plural == GRANTS { "" } else { name }) })
     }
 
@@ -47,7 +47,7 @@ impl Key {
     }
 }
 
-/// The world, and what of it was looked at.
+/// Looks up objects and records them as dependencies.
 pub(super) struct Looking<'a> {
     world: &'a dyn World,
     seen: RefCell<BTreeSet<Key>>,
@@ -73,21 +73,22 @@ impl<'a> Looking<'a> {
     }
 }
 
-/// See the file's head. Cheap to clone.
+/// The evaluated Gateways and routes, with their dependencies. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Judge {
-    /// What follows from all objects together, Ingresses included. Whoever keeps the [`crate::registry::Registry`] sets it.
+    /// Results that depend on all objects together, including Ingresses. The owner of the [`crate::registry::Registry`]
+    /// sets this.
     pub findings: Findings,
     gateways: OrdMap<Name, Arc<Gateway>>,
     routes: OrdMap<Key, Arc<Attached>>,
-    /// What each looked at.
+    /// The dependencies of each object.
     seen: OrdMap<Key, Arc<BTreeSet<Key>>>,
-    /// By whom each was looked at.
+    /// The dependents of each object.
     seen_by: OrdMap<Key, OrdSet<Key>>,
 }
 
 impl Judge {
-    /// Judges anew what hangs on these objects. Returns those of which something else may be true now.
+    /// Re-evaluates the dependents of the changed objects. Returns the objects whose source or status may have changed.
     pub fn update(&mut self, world: &dyn World, changed: impl IntoIterator<Item = Key>) -> BTreeSet<Key> {
         let mut due = BTreeSet::new();
         for key in changed {
@@ -96,7 +97,7 @@ impl Judge {
             }
             due.insert(key);
         }
-        // First: routes look at their listeners.
+        // Evaluate Gateways first, because routes depend on their listeners.
         let gateways: Vec<Key> = due.iter().filter(|key| key.plural == GATEWAYS).cloned().collect();
         for key in gateways {
             let before = self.gateways.get(&key.name).cloned();
@@ -120,18 +121,18 @@ impl Judge {
         due
     }
 
-    /// Whether a change of this object may matter.
+    /// Returns whether a change to this object can affect the result.
     #[must_use]
     pub fn is_concerned(&self, key: &Key) -> bool {
         PLURALS.contains(&key.plural) || self.seen_by.contains_key(key)
     }
 
-    /// Every Gateway of ours.
+    /// Iterates over the names of mesh's Gateways.
     pub fn gateways(&self) -> impl Iterator<Item = &Name> {
         self.gateways.keys()
     }
 
-    /// What an object contributes to what is served.
+    /// Returns an object's contribution to the routing table.
     #[must_use]
     pub fn source(&self, key: &Key) -> Option<Source> {
         match key.plural {
@@ -140,13 +141,13 @@ impl Judge {
         }
     }
 
-    /// A Gateway of ours as it was judged, and the Secrets that its listeners show.
+    /// Returns an evaluated Gateway and the certificate Secrets that its listeners serve.
     #[must_use]
     pub fn gateway(&self, name: &Name) -> Option<(&Value, BTreeSet<Name>)> {
         self.gateways.get(name).map(|gateway| (&*gateway.object, gateway.secrets().collect()))
     }
 
-    /// The status that an object should have, where that is ours to say.
+    /// Returns the status that an object should have, if mesh is responsible for it.
     #[must_use]
     pub fn said(&self, plural: &str, object: Arc<Value>, entrances: &[Entrance]) -> Option<Said> {
         let key = Key::new(plural, api::meta::namespace(&object), api::meta::name(&object))?;
@@ -171,7 +172,7 @@ impl Judge {
         status.map(|status| Said { object, status })
     }
 
-    /// How many routes each listener of a Gateway has, by its place.
+    /// Returns one listener index for each route attachment to a Gateway.
     fn attached(&self, gateway: &Key) -> Vec<usize> {
         let routes = self.seen_by.get(gateway).into_iter().flatten().filter_map(|key| self.routes.get(key));
         routes.filter_map(|route| route.places.get(&gateway.name)).flatten().copied().collect()
@@ -200,7 +201,7 @@ impl Judge {
         self.note(key, looking);
     }
 
-    /// Takes note of what was looked at for `key`; nothing where it is gone.
+    /// Records the dependencies of `key`, or clears them if the object was deleted.
     fn note(&mut self, key: &Key, looking: Looking<'_>) {
         let is_there = looking.world.get(key.plural, &key.name).is_some();
         let mut seen = if is_there { looking.seen.into_inner() } else { BTreeSet::new() };

@@ -1,5 +1,4 @@
-//! Gateways and their listeners, judged. Main types: [`Gateway`] and [`Listener`]. Spec:
-//! <https://gateway-api.sigs.k8s.io/reference/spec/#listener>.
+//! Evaluates Gateways and their listeners. See <https://gateway-api.sigs.k8s.io/reference/spec/#listener>.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,40 +18,40 @@ use crate::entrance::{self, Entrance};
 use crate::registry;
 use crate::source::{self, Dedicated, LEVEL, Name, Protocol, Source};
 
-/// What is wrong: reason and message.
+/// A condition's reason and message.
 pub(super) type Fault = (&'static str, String);
 
-/// A Gateway of ours.
+/// A Gateway of one of mesh's classes.
 #[derive(Debug)]
 pub(super) struct Gateway {
     pub(super) object: Arc<Value>,
     pub(super) listeners: Vec<Listener>,
-    /// What of its parameters or addresses is unknown here.
+    /// Set if its parameters or addresses are unsupported.
     refused: Option<Fault>,
-    /// `None` where it shares those of the nodes.
+    /// Its dedicated addresses, or `None` if it shares those of the nodes.
     addresses: Option<Addresses>,
 }
 
-/// One of its listeners.
+/// A Gateway's listener.
 #[derive(Debug, PartialEq)]
 pub(super) struct Listener {
     pub(super) spec: Value,
     pub(super) port: u16,
     protocol: Protocol,
-    /// As a pattern of [`crate::host`].
+    /// The host name, as a pattern of [`crate::host`].
     pub(super) host: String,
     certificates: Vec<Name>,
-    /// Kinds of routes that it takes.
+    /// The route kinds that it accepts.
     pub(super) kinds: Vec<&'static str>,
     /// Why it is not accepted.
     refused: Option<Fault>,
-    /// Why it clashes with another one.
+    /// The reason for a conflict with another listener.
     conflict: Option<&'static str>,
-    /// What it refers to in vain.
+    /// A reference that cannot be resolved.
     unresolved: Option<Fault>,
 }
 
-/// What a protocol is here, and the kinds of its routes.
+/// Returns a listener's protocol and the route kinds that it supports.
 pub(super) fn protocol(spec: &Value) -> Option<(Protocol, &'static [&'static str])> {
     match text(spec, "/protocol") {
         "HTTP" => Some((Protocol::Http, &["HTTPRoute", "GRPCRoute"])),
@@ -62,7 +61,7 @@ pub(super) fn protocol(spec: &Value) -> Option<(Protocol, &'static [&'static str
     }
 }
 
-/// A host of a Gateway or route as a pattern: its wildcards cover several labels.
+/// Converts a Gateway API host name to a pattern. Its wildcards match several labels.
 pub(super) fn pattern(host: &str) -> String {
     let host = host.to_ascii_lowercase();
     if host.starts_with('*') { format!("*{host}") } else { host }
@@ -82,7 +81,7 @@ impl Gateway {
         }
         let asked = text(&object, "/spec/infrastructure/parametersRef/name");
         let refused =
-            (!asked.is_empty()).then(|| ("InvalidParameters", format!("{asked}: Gateways have no parameters here")));
+            (!asked.is_empty()).then(|| ("InvalidParameters", format!("{asked}: Gateway parameters are not supported")));
         let addresses = class::is_dedicated(class).then(|| {
             let service = looking.get("services", &service::name(&object));
             Addresses::of(&object, &service.unwrap_or_default())
@@ -98,7 +97,7 @@ impl Gateway {
         self.addresses.is_some()
     }
 
-    /// All that its routes depend on.
+    /// Returns everything that its routes depend on.
     pub(super) fn for_routes(&self) -> (&[Listener], bool) {
         (&self.listeners, self.is_dedicated())
     }
@@ -113,7 +112,7 @@ impl Gateway {
         Claimant { namespace: name.namespace.clone(), gateway: Some(name), listener: true }
     }
 
-    /// Secrets of listeners that are served.
+    /// Returns the certificate Secrets of the served listeners.
     pub(super) fn secrets(&self) -> impl Iterator<Item = Name> + '_ {
         self.listeners.iter().filter(|one| one.is_served()).flat_map(|one| one.certificates.iter().cloned())
     }
@@ -141,14 +140,15 @@ impl Gateway {
         }
     }
 
-    /// Hosts that more specific listeners of the same port have, even if those are not served.
+    /// Returns the hosts of more specific listeners on the same port, even if those are not served.
     pub(super) fn others(&self, listener: &Listener) -> Vec<String> {
         let same = self.listeners.iter().filter(|one| one.port == listener.port);
         let narrower = |one: &&Listener| one.host != listener.host && super::attach::covers(&listener.host, &one.host);
         same.filter(narrower).map(|one| one.host.clone()).collect()
     }
 
-    /// Its status, with the places of the listeners that routes have, one for each route. `denied` are hosts with their owners.
+    /// Returns the Gateway's status. `attached` has one listener index per attached route. `denied` maps hosts to the
+    /// namespaces that own them.
     pub(super) fn status(
         &self,
         entrances: &[Entrance],
@@ -197,7 +197,7 @@ impl Gateway {
     }
 }
 
-/// Addresses that a Gateway's status has room for.
+/// Maximum addresses in a Gateway's status.
 const ADDRESSES_MAX: usize = 16;
 
 impl Listener {
@@ -216,12 +216,12 @@ impl Listener {
             unresolved: None,
         };
         if known.is_none() {
-            listener.refused = Some(("UnsupportedProtocol", format!("{} is not served", text(spec, "/protocol"))));
+            listener.refused = Some(("UnsupportedProtocol", format!("protocol {} is not supported", text(spec, "/protocol"))));
             return listener;
         }
         listener.read_kinds();
         if protocol == Protocol::Https && asks_for_certificates(gateway, listener.port) {
-            let words = "clients' certificates are not checked here, and without that it would be open";
+            let words = "client certificate validation is not supported, and the listener would be open without it";
             listener.refused = Some(("UnsupportedValue", words.into()));
             return listener;
         }
@@ -233,13 +233,13 @@ impl Listener {
             _ => {
                 listener.kinds.clear();
                 listener.refused =
-                    Some(("UnsupportedValue", "this protocol is not served with this mode of TLS".into()))
+                    Some(("UnsupportedValue", "this TLS mode is not supported for this protocol".into()))
             }
         }
         listener
     }
 
-    /// Those that are asked for, of those that there are.
+    /// Restricts the supported route kinds to those in `allowedRoutes`.
     fn read_kinds(&mut self) {
         let asked = items(&self.spec, "/allowedRoutes/kinds");
         if asked.is_empty() {
@@ -257,7 +257,7 @@ impl Listener {
         let references = items(&self.spec, "/tls/certificateRefs").to_vec();
         let invalid = |words: String| Some(("InvalidCertificateRef", words));
         if references.is_empty() {
-            self.unresolved = invalid("no certificate is named".into());
+            self.unresolved = invalid("no certificate is specified".into());
         }
         for reference in references {
             let secret = reference::name(&reference, from.namespace);
@@ -265,18 +265,18 @@ impl Listener {
                 text(&reference, "/group").is_empty() && ["", "Secret"].contains(&text(&reference, "/kind"));
             let words = format!("{}/{}", secret.namespace, secret.name);
             if !is_secret {
-                self.unresolved = invalid(format!("{words} is no Secret"));
+                self.unresolved = invalid(format!("{words} is not a Secret"));
             } else if !reference::allowed(from, "Secret", &secret, looking) {
                 self.unresolved = Some(("RefNotPermitted", format!("no ReferenceGrant allows {words}")));
             } else if !looking.get("secrets", &secret).is_some_and(|secret| is_certificate(&secret)) {
-                self.unresolved = invalid(format!("{words} holds no certificate with its key"));
+                self.unresolved = invalid(format!("{words} does not contain a certificate and key"));
             } else {
                 self.certificates.push(secret);
             }
         }
     }
 
-    /// Listeners of one port speak one protocol, and have hosts of their own.
+    /// Listeners on one port must use the same protocol and distinct hosts.
     fn conflict_with(&self, other: &Self, itself: bool) -> Option<&'static str> {
         let secure = |one: &Self| one.protocol != Protocol::Http;
         let mode =
@@ -295,17 +295,17 @@ impl Listener {
         }
     }
 
-    /// Whether routes may be attached, though it may lack a certificate.
+    /// Returns whether routes may attach, even if the listener lacks a certificate.
     pub(super) fn is_accepted(&self) -> bool {
         self.refused.is_none()
     }
 
-    /// Whether requests may come to it.
+    /// Returns whether the listener receives requests.
     pub(super) fn is_served(&self) -> bool {
         self.refused.is_none() && (self.protocol != Protocol::Https || !self.certificates.is_empty())
     }
 
-    /// Whether routes of this namespace may be attached.
+    /// Returns whether routes from this namespace may attach.
     pub(super) fn takes_from(&self, namespace: &str, own: &str, looking: &Looking<'_>) -> bool {
         match text(&self.spec, "/allowedRoutes/namespaces/from") {
             "All" => true,
@@ -320,7 +320,7 @@ impl Listener {
         }
     }
 
-    /// Why requests do not come to it although it is as it should be: Services have its port wherever a node is reached.
+    /// Returns a fault if Services have taken the listener's port on every address.
     fn closed(&self, entrances: &[Entrance]) -> Option<Fault> {
         let is_open = entrances.iter().any(|one| one.is_open(self.port));
         entrance::told(entrances, &[self.port]).filter(|_| !is_open).map(|words| ("PortUnavailable", words))
@@ -351,7 +351,7 @@ impl Listener {
     }
 }
 
-/// Secrets beside a Gateway that its listeners name, each with the listener's host.
+/// Returns the Secrets in the Gateway's namespace that its listeners refer to, each with the listener's host.
 pub(crate) fn own_certificates(gateway: &Value) -> impl Iterator<Item = (&str, Vec<String>)> {
     let ends_here = |one: &&Value| text(one, "/protocol") == "HTTPS" && text(one, "/tls/mode") != "Passthrough";
     items(gateway, "/spec/listeners").iter().filter(ends_here).flat_map(|listener| {
@@ -361,7 +361,7 @@ pub(crate) fn own_certificates(gateway: &Value) -> impl Iterator<Item = (&str, V
     })
 }
 
-/// Whether clients have to show certificates at a port.
+/// Returns whether client certificates are required on a port.
 fn asks_for_certificates(gateway: &Value, port: u16) -> bool {
     let of_port = |one: &&Value| one.get("port").and_then(Value::as_u64) == Some(port.into());
     let own = items(gateway, "/spec/tls/frontend/perPort").iter().find(of_port).and_then(|one| one.get("tls"));
@@ -369,9 +369,9 @@ fn asks_for_certificates(gateway: &Value, port: u16) -> bool {
     asked.is_some_and(|tls| tls.get("validation").is_some_and(Value::is_object))
 }
 
-/// Whether a Secret looks like one: whoever shows it finds out whether both belong together.
+/// Returns whether a Secret looks like a TLS certificate. The proxy checks that certificate and key match.
 fn is_certificate(secret: &Value) -> bool {
-    // "-----BEGIN ", in base64, as every PEM begins.
+    // The base64 encoding of "-----BEGIN ", which starts every PEM file.
     let pem = |name: &str| secret.get("data").and_then(|data| data.get(name)).and_then(Value::as_str);
     ["tls.crt", "tls.key"].iter().all(|name| pem(name).is_some_and(|text| text.starts_with("LS0tLS1CRUdJTi")))
 }

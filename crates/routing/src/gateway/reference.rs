@@ -1,4 +1,4 @@
-//! References to objects, and who allowed those into other namespaces. Spec:
+//! Resolves object references and checks cross-namespace ones against ReferenceGrants. See
 //! <https://gateway-api.sigs.k8s.io/reference/spec/#referencegrant>.
 
 use api::kinds::read::{items, text};
@@ -9,26 +9,26 @@ use super::GROUP;
 use super::judge::Looking;
 use crate::source::Name;
 
-/// Who refers: kind and namespace.
+/// The kind and namespace of the referring object.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct From<'a> {
     pub(super) kind: &'a str,
     pub(super) namespace: &'a str,
 }
 
-/// The name that a reference gives, in its own namespace unless it says.
+/// Returns a reference's target. The namespace defaults to `own`.
 pub(super) fn name(reference: &Value, own: &str) -> Name {
     let namespace = text(reference, "/namespace");
     Name::new(if namespace.is_empty() { own } else { namespace }, text(reference, "/name"))
 }
 
-/// Whether a reference names a Secret beside the object.
+/// Returns whether a reference names a Secret in the object's own namespace.
 pub(super) fn is_own_secret(reference: &Value, object: &Value) -> bool {
     let is_secret = text(reference, "/group").is_empty() && ["", "Secret"].contains(&text(reference, "/kind"));
     is_secret && ["", meta::namespace(object)].contains(&text(reference, "/namespace"))
 }
 
-/// Whether a reference of this core kind may lead there.
+/// Returns whether `from` may refer to the core object `to` of this kind.
 pub(super) fn allowed(from: From<'_>, kind: &str, to: &Name, looking: &Looking<'_>) -> bool {
     let given = |one: &Value| {
         text(one, "/group") == GROUP && text(one, "/kind") == from.kind && text(one, "/namespace") == from.namespace

@@ -1,8 +1,7 @@
-//! The Service by which a Gateway has addresses of its own. Main function: [`wanted`]. Spec:
-//! <https://gateway-api.sigs.k8s.io/geps/gep-1762/>.
+//! The Service that gives a Gateway its dedicated addresses. See <https://gateway-api.sigs.k8s.io/geps/gep-1762/>.
 //!
-//! It is of type LoadBalancer, so that addresses are allocated and announced as all others. It has no endpoints: by its label every data
-//! plane leads it to the node's own proxy.
+//! It has type LoadBalancer, so its addresses are allocated and announced like any others. It has no endpoints. Each
+//! data plane recognizes its label and sends its traffic to the local proxy.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -15,19 +14,19 @@ use super::listener::{Fault, protocol};
 use super::{GROUP, class};
 use crate::source::Name;
 
-/// Marks such a Service.
+/// The label that marks a Gateway's Service.
 pub const LABEL: &str = "mesh.dev/gateway";
 
-/// Asks the load balancer for certain addresses.
+/// The annotation that requests specific load balancer addresses.
 const ASKED: &str = "metallb.io/loadBalancerIPs";
 
-/// Longest name of a Service, and longest value of a label.
+/// Maximum length of a Service name and of a label value.
 const NAME_MAX: usize = 63;
 
-/// So much of a Gateway's UID keeps its Service apart from those of users.
+/// Length of the UID suffix that prevents collisions with users' Services.
 const UID_PART: usize = 8;
 
-/// The name of a Gateway's Service.
+/// Returns the name of a Gateway's Service.
 #[must_use]
 pub fn name(gateway: &Value) -> Name {
     let words = format!("gateway-{}", meta::name(gateway).replace('.', "-"));
@@ -36,7 +35,8 @@ pub fn name(gateway: &Value) -> Name {
     Name::new(meta::namespace(gateway), &name)
 }
 
-/// The Service that a Gateway of this class is to have, but for its load balancer's class; `None` where it needs none.
+/// Returns the desired Service for a Gateway of this class, without its `loadBalancerClass`. Returns `None` if the
+/// Gateway needs none.
 #[must_use]
 pub fn wanted(gateway: &Value, class: &Value) -> Option<Value> {
     let listeners = items(gateway, "/spec/listeners").iter().filter(|one| protocol(one).is_some());
@@ -73,21 +73,21 @@ fn asked(gateway: &Value) -> impl Iterator<Item = IpAddr> {
     items(gateway, "/spec/addresses").iter().filter_map(|one| text(one, "/value").parse().ok())
 }
 
-/// Why a Gateway is not accepted for the addresses that it asks for.
+/// Returns a fault if the Gateway requests an unsupported address type.
 pub(super) fn unsupported(gateway: &Value) -> Option<Fault> {
     let mut kinds = items(gateway, "/spec/addresses").iter().map(|one| text(one, "/type"));
     let other = kinds.find(|kind| !["", "IPAddress"].contains(kind))?;
-    Some(("UnsupportedAddress", format!("addresses of type {other} are not given here: ask for an IPAddress")))
+    Some(("UnsupportedAddress", format!("addresses of type {other} are not supported: use IPAddress")))
 }
 
-/// What a Gateway has by its Service.
+/// The addresses that a Gateway has through its Service.
 #[derive(Debug)]
 pub(super) struct Addresses {
-    /// Those of the load balancer.
+    /// The load balancer addresses.
     pub(super) outside: Vec<IpAddr>,
-    /// Those for pods.
+    /// The cluster IPs.
     pub(super) inside: Vec<IpAddr>,
-    /// Why they are not those that it wants.
+    /// Set if they are not the requested addresses.
     pub(super) lacking: Option<Fault>,
 }
 
@@ -96,13 +96,13 @@ impl Addresses {
         let points = items(service, "/status/loadBalancer/ingress").iter();
         let outside: Vec<IpAddr> = points.filter_map(|one| text(one, "/ip").parse().ok()).collect();
         let inside = items(service, "/spec/clusterIPs").iter().filter_map(|ip| ip.as_str()?.parse().ok()).collect();
-        // The load balancer tells by a condition why it gives none.
+        // The load balancer reports allocation failures in a condition.
         let refusal = items(service, "/status/conditions").iter().find(|one| text(one, "/status") == "False");
         let why = refusal.map(|one| text(one, "/message").to_owned());
         let lacking = match (asked(gateway).find(|ip| !outside.contains(ip)), why) {
             (Some(_), Some(why)) => Some(("AddressNotUsable", why)),
             (Some(ip), None) if !outside.is_empty() => {
-                Some(("AddressNotUsable", format!("{ip} was not given: ask for one address of each family, of a pool")))
+                Some(("AddressNotUsable", format!("{ip} was not assigned: request at most one address per IP family, from a pool")))
             }
             (_, why) if outside.is_empty() => {
                 let waits = || format!("Service {} has no address yet", name(gateway).name);

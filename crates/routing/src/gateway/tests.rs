@@ -1,4 +1,4 @@
-//! The table of conditions and what is served, on worlds in JSON. What upstream's conformance tests ask for.
+//! Tests the conditions and routes produced from JSON objects, covering what the upstream conformance tests require.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +55,7 @@ impl World for Objects {
     }
 }
 
-/// All at once.
+/// The result of evaluating all objects.
 struct Judged {
     said: Vec<(&'static str, Said)>,
     sources: BTreeMap<Key, Source>,
@@ -115,7 +115,7 @@ fn status(judged: &Judged, plural: &str, name: &str) -> Value {
 }
 
 #[test]
-fn listeners_are_judged_one_by_one() {
+fn listeners_are_validated_individually() {
     let secret =
         |name: &str| json!({ "protocol": "HTTPS", "port": 443, "tls": { "certificateRefs": [{ "name": name }] } });
     let with = |mut one: Value, more: Value| {
@@ -166,7 +166,7 @@ fn listeners_are_judged_one_by_one() {
 }
 
 #[test]
-fn what_guards_or_is_unknown_is_not_served_without_it() {
+fn unsupported_features_fail_closed() {
     let https =
         |port: u16| json!({ "protocol": "HTTPS", "port": port, "tls": { "certificateRefs": [{ "name": "tls" }] } });
     let mode = |mode: &str| json!({ "protocol": "TLS", "port": 444, "hostname": format!("{mode}.test"), "tls": { "mode": mode } });
@@ -197,7 +197,7 @@ fn what_guards_or_is_unknown_is_not_served_without_it() {
 }
 
 #[test]
-fn a_listener_whose_port_a_service_has_is_not_reached() {
+fn listener_reports_port_taken_by_service() {
     let two = || json!([listener("a", json!({})), listener("b", json!({ "port": 81 }))]);
     let programmed = |objects: &Objects| {
         let told = status(&judge(objects), "gateways", "gw");
@@ -213,7 +213,7 @@ fn a_listener_whose_port_a_service_has_is_not_reached() {
 }
 
 #[test]
-fn routes_are_accepted_where_a_listener_takes_them() {
+fn routes_are_accepted_only_by_matching_listeners() {
     let selector = json!({ "namespaces": { "from": "Selector", "selector": { "matchLabels": { "team": "a" } } } });
     let listeners = || {
         json!([
@@ -272,7 +272,7 @@ fn routes_are_accepted_where_a_listener_takes_them() {
 }
 
 #[test]
-fn a_grant_opens_a_namespace_to_one_kind_of_another() {
+fn reference_grant_allows_one_kind_across_namespaces() {
     let grant = |to: Value| json!({ "spec": { "from": [{ "group": GROUP, "kind": "HTTPRoute", "namespace": "infra" }], "to": [to] } });
     for (to, expect) in [
         (json!({ "group": "", "kind": "Service" }), "True"),
@@ -293,7 +293,7 @@ fn a_grant_opens_a_namespace_to_one_kind_of_another() {
 }
 
 #[test]
-fn each_listener_serves_the_hosts_that_are_its_own() {
+fn each_listener_serves_only_its_own_hosts() {
     let hosts = ["bar.com", "foo.bar.com", "*.bar.com", "*.foo.com"];
     let listeners: Vec<Value> =
         hosts.iter().enumerate().map(|(at, host)| listener(&format!("l{at}"), json!({ "hostname": host }))).collect();
@@ -315,7 +315,7 @@ fn each_listener_serves_the_hosts_that_are_its_own() {
         ("baz.bar.com", "v3"),
         ("multiple.prefixes.bar.com", "v3"),
         ("multiple.prefixes.foo.com", "v3"),
-        // A listener of its own has no route: those of a wider one do not get its requests.
+        // This host has its own listener without routes. The routes of a wider listener must not get its requests.
         ("foo.bar.com", ""),
         ("foo.com", ""),
         ("no.matching.host", ""),
@@ -327,7 +327,7 @@ fn each_listener_serves_the_hosts_that_are_its_own() {
 }
 
 #[test]
-fn a_status_changes_only_where_it_says_something_else() {
+fn status_is_written_only_when_it_changes() {
     let other = json!({ "parentRef": { "name": "x" }, "controllerName": "example.com/other", "conditions": [] });
     let mut object = route(json!({ "name": "gw" }), json!([]), json!([]));
     object["status"] = json!({ "parents": [other] });
@@ -342,7 +342,7 @@ fn a_status_changes_only_where_it_says_something_else() {
     assert_eq!(said(&objects).applied(Timestamp::from_second(9).expect("a time")), None);
 }
 
-/// Counts what is looked at.
+/// Counts object lookups.
 struct Counting<'a>(&'a Objects, std::cell::Cell<usize>);
 
 impl World for Counting<'_> {
@@ -356,7 +356,7 @@ impl World for Counting<'_> {
 }
 
 #[test]
-fn a_change_costs_what_hangs_on_it_and_ends_as_if_all_were_judged_anew() {
+fn incremental_update_is_cheap_and_matches_full_evaluation() {
     const GATEWAYS: usize = 5;
     const ROUTES: usize = 100;
     let listeners = || json!([listener("one", json!({}))]);
@@ -377,7 +377,7 @@ fn a_change_costs_what_hangs_on_it_and_ends_as_if_all_were_judged_anew() {
     let mut kept = Judge::default();
     kept.update(&objects, objects.keys());
     let other = || route(json!({ "name": "g1" }), json!([]), json!([{ "name": "v1", "port": 80 }]));
-    // What changes, how many objects may be told something else, and how much is looked at.
+    // Each case is the change, the number of affected objects, and the maximum number of lookups.
     for (plural, name, object, told, looked) in [
         ("httproutes", "r7", other(), 3, 4),
         ("httproutes", "r7", other(), 1, 4),
@@ -388,7 +388,7 @@ fn a_change_costs_what_hangs_on_it_and_ends_as_if_all_were_judged_anew() {
         let counting = Counting(&objects, Default::default());
         let news = kept.update(&counting, Key::new(plural, "infra", name));
         assert_eq!(news.len(), told, "{plural} {name}: {news:?}");
-        assert!(counting.1.get() <= looked, "{plural} {name}: {} looks", counting.1.get());
+        assert!(counting.1.get() <= looked, "{plural} {name}: {} lookups", counting.1.get());
         let (kept, anew) = (judged(&kept, &objects), judge(&objects));
         assert_eq!(kept.sources, anew.sources, "{plural} {name}");
         let statuses = |all: &Judged| all.said.iter().map(|(_, said)| said.status.clone()).collect::<Vec<_>>();

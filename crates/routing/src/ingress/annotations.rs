@@ -1,8 +1,8 @@
-//! What ingress-nginx's users say by annotations, as far as it is known here. Main type: [`Annotations`]. Spec:
+//! The supported ingress-nginx annotations. See
 //! <https://kubernetes.github.io/ingress-nginx/user-guide/nginx-configuration/annotations/>.
 //!
-//! An annotation that may restrict access and is unsupported or invalid blocks the Ingress, whose paths then answer 503. Any other
-//! unknown annotation has no effect.
+//! An unsupported or invalid annotation that may restrict access blocks the Ingress, whose paths then respond with 503.
+//! Any other unknown annotation has no effect.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +12,10 @@ use serde_json::Value;
 
 use crate::source::{Speaks, ToHttps};
 
-/// Their domain.
+/// The ingress-nginx annotation prefix.
 const NGINX: &str = "nginx.ingress.kubernetes.io/";
 
-/// Domains of other controllers, whose annotations may guard, too.
+/// Prefixes of other controllers, whose annotations may also restrict access.
 const OTHERS: &[&str] = &[
     "ingress.kubernetes.io/",
     "traefik.ingress.kubernetes.io/",
@@ -33,7 +33,7 @@ const OTHERS: &[&str] = &[
     "zalando.org/",
 ];
 
-/// Beginnings and words of names that guard access, whoever's they are.
+/// Substrings of annotation names that indicate access control, in any controller.
 const GUARDS: &[&str] = &[
     "auth",
     "satisfy",
@@ -73,10 +73,11 @@ const TLS_ONLY: &[(&str, &str)] = &[
     ("konghq.com/protocols", "https"),
 ];
 
-/// The ports at which Traefik serves an Ingress, by name.
+/// The annotation that names the entry points on which Traefik serves an Ingress.
 const ENTRY_POINTS: &str = "traefik.ingress.kubernetes.io/router.entrypoints";
 
-/// Names that look like guards but guard nothing by themselves, and those that are about nginx's own inside.
+/// Annotations that are silently ignored. They either look like access control but restrict nothing by themselves, or
+/// they tune nginx internals.
 const NEUTRAL: &[&str] = &[
     "auth-realm",
     "auth-cache-key",
@@ -98,7 +99,7 @@ const NEUTRAL: &[&str] = &[
     "connection-proxy-header",
 ];
 
-/// What they say together.
+/// The combined effect of an Ingress's annotations.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Annotations {
     /// `whitelist-source-range`, `allowlist-source-range`.
@@ -109,7 +110,7 @@ pub struct Annotations {
     pub to_https: ToHttps,
     /// `backend-protocol`.
     pub speaks: Speaks,
-    /// `use-regex`, and whatever has a `rewrite-target`.
+    /// `use-regex`, which `rewrite-target` implies.
     pub regex: bool,
     /// `rewrite-target`.
     pub rewrite: Option<String>,
@@ -119,11 +120,11 @@ pub struct Annotations {
     pub backend_timeout: Option<u64>,
     /// `proxy-body-size`, in bytes.
     pub body_limit: Option<u64>,
-    /// Names of those without effect.
+    /// The names of annotations that have no effect.
     pub ignored: Vec<String>,
     /// Why the Ingress must not be served.
     pub refused: Option<String>,
-    /// The reason concerns every path of its hosts.
+    /// Whether the rejection applies to every path of its hosts.
     pub whole_host: bool,
     /// `canary`.
     pub canary: bool,
@@ -150,7 +151,7 @@ impl Default for Annotations {
 }
 
 impl Annotations {
-    /// Reads those of an Ingress.
+    /// Parses the annotations of an Ingress.
     #[must_use]
     pub fn read(ingress: &Value) -> Self {
         let mut all = Self::default();
@@ -218,20 +219,20 @@ impl Annotations {
     }
 }
 
-const UNKNOWN: &str = "not supported here, and it may guard access";
+const UNKNOWN: &str = "not supported, and it may restrict access";
 
 fn guards(name: &str) -> bool {
     GUARDS.iter().chain(HOST_GUARDS).any(|word| name.contains(word))
 }
 
-/// Addresses and ranges, by commas. An empty list allows all, as there.
+/// Parses comma-separated addresses and CIDRs. An empty list allows all clients, as in ingress-nginx.
 fn ranges(list: &str) -> Result<BTreeSet<IpNet>, String> {
     let items = list.split(',').map(str::trim).filter(|one| !one.is_empty());
     if !list.is_empty() && items.clone().next().is_none() {
         return Err(format!("{list:?} names no addresses"));
     }
     let range = |one: &str| one.parse::<IpNet>().or_else(|_| one.parse().map(|ip: std::net::IpAddr| IpNet::from(ip)));
-    items.map(|one| range(one).map_err(|_| format!("{one:?} is no range of addresses"))).collect()
+    items.map(|one| range(one).map_err(|_| format!("{one:?} is not an IP address or CIDR"))).collect()
 }
 
 fn speaks(value: &str) -> Result<Speaks, String> {
@@ -243,7 +244,7 @@ fn speaks(value: &str) -> Result<Speaks, String> {
     }
 }
 
-/// As nginx writes sizes: `8m`, `512k`; 0 is no limit.
+/// Parses an nginx size, such as `8m` or `512k`. 0 means no limit.
 fn size(value: &str) -> Option<u64> {
     let lower = value.to_ascii_lowercase();
     let (number, unit) = match lower.strip_suffix(['k', 'm', 'g']) {

@@ -29,7 +29,7 @@ fn reading(service: &str, ((name, value), path): Declaration) -> Reading {
     }))
 }
 
-/// The answer to a plain HTTP request from outside the allowlist, with two Ingresses on one host.
+/// Returns the outcome of a plain HTTP request from outside the allowlist, with two Ingresses on one host.
 fn answer(first: Declaration, second: Declaration, path: &str) -> String {
     let (first, second) = (reading("first", first).source, reading("second", second).source);
     outcome(&Table::new([("first", &first), ("second", &second)]), &format!("a.test{path}"))
@@ -85,7 +85,7 @@ fn a_protected_path_never_falls_through() {
 }
 
 #[test]
-fn the_author_learns_why_a_path_is_blocked() {
+fn blocked_path_reports_reason() {
     let blocked = reading("web", (ALLOWLIST, "/admin/(?!login)"));
     assert!(blocked.invalid_paths.is_some_and(|why| why.contains("\"/admin/(?!login)\" is rejected: look-around")));
     assert!(reading("web", (BASIC_AUTH, "/")).refused.is_some_and(|why| why.contains("auth-type")));

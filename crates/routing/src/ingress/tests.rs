@@ -1,4 +1,4 @@
-//! Ingresses as people write them, and where their requests go.
+//! Tests request routing for typical Ingresses.
 
 use serde_json::json;
 
@@ -29,7 +29,7 @@ fn site() -> Value {
     })
 }
 
-/// What answers at `host/path`.
+/// Checks which backend serves each `host/path`.
 fn check(table: &Table, cases: &[(&str, &str)]) {
     for (url, expect) in cases {
         let (host, path) = url.split_at(url.find('/').expect("a path"));
@@ -65,7 +65,7 @@ fn hosts_and_paths_lead_to_their_services() {
 }
 
 #[test]
-fn one_without_rules_has_every_host_that_nobody_wants() {
+fn ingress_without_rules_is_the_default_backend() {
     let all = read(&ingress(json!({}), json!({ "defaultBackend": backend("all") }))).source;
     let web = read(&ingress(json!({}), site())).source;
     let table = Table::new([("all", &all), ("web", &web)]);
@@ -73,7 +73,7 @@ fn one_without_rules_has_every_host_that_nobody_wants() {
 }
 
 #[test]
-fn challenges_of_authorities_are_answered_in_the_clear() {
+fn acme_challenges_are_not_redirected() {
     let path = json!({ "path": "/.well-known/acme-challenge/t", "pathType": "Exact", "backend": backend("solver") });
     let spec = json!({ "rules": [{ "host": "a.test", "http": { "paths": [path] } }] });
     let notes = json!({ "nginx.ingress.kubernetes.io/whitelist-source-range": "0.0.0.0/0,::/0" });
@@ -85,7 +85,7 @@ fn challenges_of_authorities_are_answered_in_the_clear() {
 }
 
 #[test]
-fn annotations_do_what_they_say_or_are_told() {
+fn annotations_apply_or_are_reported() {
     let check = |name: &str, value: &str, expect: Result<&dyn Fn(&Rule) -> bool, &str>| {
         let reading = read(&ingress(json!({ name: value }), site()));
         match expect {
@@ -110,7 +110,7 @@ fn annotations_do_what_they_say_or_are_told() {
 }
 
 #[test]
-fn rewrites_have_what_the_expression_caught() {
+fn rewrite_uses_regex_captures() {
     let path = json!({ "path": "/app(/|$)(.*)", "pathType": "ImplementationSpecific", "backend": backend("app") });
     let spec = json!({ "rules": [{ "http": { "paths": [path] } }] });
     let reading = read(&ingress(json!({ "nginx.ingress.kubernetes.io/rewrite-target": "/$2" }), spec));

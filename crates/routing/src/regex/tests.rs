@@ -1,4 +1,4 @@
-//! What expressions match, and their limits.
+//! Tests regular expression matching and limits.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Namespaces that compete for hosts and memory, from their objects to the table.
+//! Tests namespaces that compete for hosts and memory, from their objects through to the routing table.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! One compiled match of a rule: what it requires of a request, and its precedence. Main type: [`Matcher`].
+//! One compiled match of a rule: its conditions on a request, and its precedence.
 
 use std::sync::Arc;
 
@@ -61,7 +61,7 @@ enum Class {
 }
 
 impl Matcher {
-    /// `None` if one of its expressions is not compiled.
+    /// Returns `None` if one of its expressions cannot be compiled.
     pub(super) fn new(one: &Match, is_challenge: bool, cache: &mut RegexCache) -> Option<Self> {
         let (path, class, location) = match &one.path {
             PathMatch::Any => (PathTest::Any, Class::ByLength, String::new()),
@@ -116,7 +116,7 @@ impl Matcher {
         Ok(true)
     }
 
-    /// The expression of its path, unless it is the ACME responder's.
+    /// Returns the path's regular expression, unless it is the ACME responder's.
     pub(super) fn user_regex(&self) -> Option<&Regex> {
         match &self.path {
             PathTest::Regex(regex) if self.rank.class != Class::Challenge => Some(regex),
@@ -144,7 +144,7 @@ impl Matcher {
         self.matches(asked, &format!("{literal}{}", path.get(literal.len()..).unwrap_or_default()), steps)
     }
 
-    /// What follows the prefix that matched, and the groups of the expression that matched.
+    /// Returns the path after the matched prefix, and the regular expression's captures.
     pub(super) fn split(&self, path: &str) -> (String, Vec<String>) {
         match &self.path {
             PathTest::Prefix(prefix) => (after_prefix(path, prefix).unwrap_or(path).to_owned(), Vec::new()),
@@ -160,14 +160,14 @@ impl ValueTest {
         Some(Self { name: one.name.clone(), value: one.value.clone(), regex })
     }
 
-    /// Several fields of one name are one, joined by commas (RFC 9110, section 5.3).
+    /// Repeated headers are joined with commas (RFC 9110, section 5.3).
     fn header(&self, headers: &HeaderMap) -> Option<String> {
         let values = headers.get_all(self.name.as_str()).iter().filter_map(|value| value.to_str().ok());
         let values: Vec<&str> = values.collect();
         (!values.is_empty()).then(|| values.join(","))
     }
 
-    /// The first parameter of that name counts.
+    /// The first parameter with the name is used.
     fn parameter(&self, query: &str) -> Option<String> {
         let mut pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         let decoded = |text: &str| crate::path::decode(&text.replace('+', " "));

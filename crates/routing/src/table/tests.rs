@@ -1,9 +1,10 @@
-//! The order of rules, and what they match.
+//! Tests rule precedence and matching.
 
 use super::*;
 use crate::source::{Backend, PathMatch, ToHttps, ValueMatch};
 
-/// The status with which the proxy answers a plain HTTP request for `host/path` from a client on no allowlist, or else the Service.
+/// Routes a plain HTTP request for `host/path` from a client on no allowlist. Returns the proxy's status code or the
+/// Service's name.
 pub(crate) fn outcome(table: &Table, url: &str) -> String {
     let (host, path) = url.split_at(url.find('/').expect("a path"));
     let (method, headers) = (Method::GET, HeaderMap::new());
@@ -17,7 +18,7 @@ pub(crate) fn outcome(table: &Table, url: &str) -> String {
     }
 }
 
-/// Rules as `name`, what they match; asked as `METHOD path?query header`.
+/// Checks which named rule matches each request. Requests are written as `METHOD path?query header`.
 fn check(rules: &[(&str, Match)], asked: &[(&str, &str)]) {
     let rule = |(name, one): &(&str, Match)| Rule {
         matches: vec![one.clone()],
@@ -90,7 +91,7 @@ fn the_more_specific_match_wins() {
 }
 
 #[test]
-fn of_equals_the_older_object_wins_and_other_listeners_hosts_are_theirs() {
+fn older_object_wins_ties_and_excluded_hosts_are_skipped() {
     let source = |name: &str, created: &str, host: &str, except: &[&str]| {
         let backends = vec![Backend { service: Name::new("d", name), ..Backend::default() }];
         let rules = vec![Rule { backends, ..Rule::default() }];

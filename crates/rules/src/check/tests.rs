@@ -69,7 +69,7 @@ fn type_errors_have_a_position() {
 }
 
 #[test]
-fn loops_cost_what_their_lists_may_hold() {
+fn loop_cost_depends_on_max_list_size() {
     let cost = |text: &str| check(text).unwrap().1;
     assert!(cost("self.spec.names.all(n, n != 'a')") < 100);
     assert!(cost("self.spec.free.all(a, self.spec.free.all(b, a == b))") > 1_000_000_000);
@@ -77,7 +77,7 @@ fn loops_cost_what_their_lists_may_hold() {
 
 /// The expected costs follow from upstream's formulas.
 #[test]
-fn estimates_are_those_of_upstream() {
+fn estimates_match_upstream() {
     let string = json!({ "type": "string" });
     let short = json!({ "type": "string", "maxLength": 63 });
     let list = |items: &Value| json!({ "type": "array", "items": items });

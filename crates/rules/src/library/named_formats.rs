@@ -1,5 +1,6 @@
-//! `format.dns1123Label().validate(name)` and its like.
-//! Spec: <https://kubernetes.io/docs/reference/using-api/cel/#kubernetes-format-library>.
+//! Named formats, as in `format.dns1123Label().validate(name)`.
+//!
+//! See <https://kubernetes.io/docs/reference/using-api/cel/#kubernetes-format-library>.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

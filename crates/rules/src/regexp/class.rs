@@ -106,7 +106,7 @@ impl Class {
         self.cost += 30;
     }
 
-    /// Adds `[:alpha:]` or its like, if that comes next.
+    /// Adds a POSIX class such as `[:alpha:]`, if one comes next.
     fn add_posix(&mut self, rest: &mut &str) -> Result<bool, String> {
         let Some(inner) = rest.strip_prefix("[:") else { return Ok(false) };
         let length = inner.bytes().take(16).take_while(|byte| byte.is_ascii_alphabetic() || *byte == b'^').count();
@@ -121,7 +121,7 @@ impl Class {
         Ok(true)
     }
 
-    /// Adds `\d`, `\pL` or their like, if that comes next.
+    /// Adds a named class such as `\d` or `\pL`, if one comes next.
     pub(super) fn add_named(&mut self, rest: &mut &str) -> Result<bool, String> {
         let [b'\\', letter, ..] = *rest.as_bytes() else { return Ok(false) };
         let is_negated = letter.is_ascii_uppercase();

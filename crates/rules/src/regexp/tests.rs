@@ -1,4 +1,4 @@
-//! Patterns mean what they mean in Go.
+//! Tests that patterns behave as in Go.
 
 use super::*;
 
@@ -43,7 +43,7 @@ fn patterns_match_as_in_go() {
 }
 
 #[test]
-fn what_go_rejects_is_rejected() {
+fn rejects_what_go_rejects() {
     for (pattern, why) in [
         ("a(", "missing closing ): `a(`"),
         ("a)", "unexpected )"),

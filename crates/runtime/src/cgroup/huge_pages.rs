@@ -1,5 +1,6 @@
-//! How huge pages are bound: each size that the kernel has by a file, or a limit of the low-level runtime, of its own.
-//! Main functions: [`settings`], [`limits`]. Spec: <https://docs.kernel.org/admin-guide/cgroup-v1/hugetlb.html>.
+//! Huge page limits. Each page size that the kernel supports has its own cgroup file and its own limit in the OCI spec.
+//!
+//! See <https://docs.kernel.org/admin-guide/cgroup-v1/hugetlb.html>.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
@@ -7,11 +8,11 @@ use serde_json::{Value, json};
 
 use super::Settings;
 
-/// A folder for each size of page: `hugepages-2048kB`.
+/// Contains a directory for each page size, such as `hugepages-2048kB`.
 const SIZES: &str = "/sys/kernel/mm/hugepages";
 
-/// What a group is told, in version 1 or 2. Both what is used and what is set aside count: who asks for too much is refused then, not
-/// killed later.
+/// Returns the cgroup v1 or v2 settings. Both usage and reservations are limited, so that an excessive allocation fails
+/// instead of killing the process later.
 pub(super) fn settings(bounds: &BTreeMap<u64, u64>, one: bool) -> Settings {
     let end = if one { "max" } else { "limit_in_bytes" };
     let of_size = |(size, bytes): (String, u64)| {
@@ -20,13 +21,13 @@ pub(super) fn settings(bounds: &BTreeMap<u64, u64>, one: bool) -> Settings {
     all(bounds, Path::new(SIZES)).into_iter().flat_map(of_size).collect()
 }
 
-/// What the low-level runtime is told.
+/// Returns `hugepageLimits` for the OCI spec.
 pub(crate) fn limits(bounds: &BTreeMap<u64, u64>) -> Value {
     let limit = |(size, bytes)| json!({ "pageSize": size, "limit": bytes });
     all(bounds, Path::new(SIZES)).into_iter().map(limit).collect()
 }
 
-/// The bound of each size that the kernel has, which is none where nobody asked for it.
+/// Returns the limit for each page size that the kernel supports. It is zero for sizes that were not requested.
 fn all(bounds: &BTreeMap<u64, u64>, folder: &Path) -> Vec<(String, u64)> {
     let read = |entry: fs::DirEntry| {
         let name = entry.file_name().into_string().ok()?;
@@ -37,7 +38,7 @@ fn all(bounds: &BTreeMap<u64, u64>, folder: &Path) -> Vec<(String, u64)> {
     sizes.into_iter().map(|size| (name(size), bounds.get(&(size << 10)).copied().unwrap_or(0))).collect()
 }
 
-/// The kernel's name of a size in KiB.
+/// Returns the kernel's name for a page size given in KiB.
 fn name(size: u64) -> String {
     match size {
         size if size.is_multiple_of(1 << 20) => format!("{}GB", size >> 20),
@@ -51,10 +52,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_size_is_bound() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn limits_every_page_size() {
+        let folder = tempfile::tempdir().expect("a directory");
         for name in ["hugepages-2048kB", "hugepages-1048576kB", "hugepages-64kB", "else"] {
-            fs::create_dir(folder.path().join(name)).expect("makes it");
+            fs::create_dir(folder.path().join(name)).expect("creates the directory");
         }
         let found = all(&[(2 << 20, 4 << 20), (1, 1)].into(), folder.path());
         let expect = [("64KB", 0), ("2MB", 4 << 20), ("1GB", 0)].map(|(name, bytes)| (name.to_owned(), bytes));

@@ -1,8 +1,8 @@
-//! The streams of containers themselves: where they come from, and how others join them.
+//! Container stdio, and attaching to it.
 //!
-//! Output goes through the container's logger, which lets listeners in; see [`crate::log`]. Input comes through a FIFO that
-//! the shim holds open, so that it does not end when we do. Where a container has input but no terminal, the shim takes
-//! FIFOs only: then we start the logger ourselves, and it outlives us all the same.
+//! Output goes through the container's logger, which accepts attach clients; see [`crate::log`]. Input comes through a
+//! FIFO that the shim holds open, so it survives a restart of Mesh. For a container with stdin but no terminal, the
+//! shim accepts only FIFOs. Mesh then starts the logger itself, and the logger still outlives Mesh.
 
 use std::{
     fs::{self, OpenOptions},
@@ -33,29 +33,29 @@ use crate::{
     log::{HEAD_BYTES, LoggerConfig},
 };
 
-/// Digits of an id in names of sockets, which may not be long: 64 bits, of a hash.
+/// The length of the ID prefix in socket paths, which must be short. It holds 64 bits of a hash.
 const SHORT_ID: usize = 16;
 
-/// Bytes that wait for a reader.
+/// The buffer size of a stream, in bytes.
 const STREAM_BYTES: usize = 64 * 1024;
 
-/// Bytes of one part of a logger's: what it reads at once.
+/// Maximum size of a logger frame, which is the logger's read size.
 const PART_BYTES_MAX: usize = 64 * 1024;
 
-/// What a container printed last still comes so long after its end.
+/// How long to wait for remaining output after the container exits.
 const LAST_WORDS: Duration = Duration::from_secs(2);
 
-/// What a container prints because of the last input comes so soon after it; who has left his input open does not wait longer.
+/// How long to wait for output after the client closes its input while the container's stdin stays open.
 const ECHO: Duration = Duration::from_millis(100);
 
-/// What a container with a terminal has as its errors.
+/// The stderr source of a container with a terminal.
 const NOTHING: &str = "/dev/null";
 
-/// A logger lets a listener in within this time; one of an earlier release does not say so.
+/// How long to wait for the logger's greeting. Loggers of an earlier release send none.
 const LET_IN: Duration = Duration::from_secs(1);
 
 impl Containerd {
-    /// Makes what a container's streams need.
+    /// Sets up a container's stdio.
     pub(super) async fn wires(&self, record: &Record) -> Result<Wires, RuntimeError> {
         let Some(log) = record.labels.get(labels::LOG_PATH) else { return Ok(Wires::default()) };
         let terminal = record.labels.contains_key(labels::TTY);
@@ -63,7 +63,7 @@ impl Containerd {
         let folder = self.streams(&record.id);
         let users: Option<Users> = record.labels.get(labels::USERS).and_then(|users| serde_json::from_str(users).ok());
         let owner = users.map(|users| users.first);
-        // Only runc's shim knows loggers; others open what they are told.
+        // Only runc's shim supports logger binaries. Other shims open the given paths.
         let pipes = has_container(record) || (stdin && !terminal);
         let mut config = LoggerConfig { audience: Some(folder.join("out")), owner, ..LoggerConfig::new(log.into()) };
         let limits = record.labels.get(labels::LOG_LIMITS).and_then(|limits| limits.split_once('/'));
@@ -71,7 +71,7 @@ impl Containerd {
             (config.bytes_max, config.files_max) = (bytes, files);
         }
         let logger = self.shared.config.helper.clone();
-        blocking("make a container's streams", move || {
+        blocking("create a container's streams", move || {
             fs::create_dir_all(&folder)?;
             let text = |path: &Path| path.display().to_string();
             if stdin {
@@ -99,11 +99,11 @@ impl Containerd {
         self.shared.config.state.join("io").join(id.get(..SHORT_ID).unwrap_or(id))
     }
 
-    /// What cannot be removed goes with the next boot.
+    /// Removes a container's streams. Anything left over disappears at the next boot.
     pub(super) async fn forget_streams(&self, id: &str) {
         let folder = self.streams(id);
         let _ = blocking("remove a container's streams", move || {
-            // A logger that still waits for a container's output finds its end.
+            // Opening the FIFOs gives a logger that is still waiting for output an EOF.
             for name in ["1", "2"] {
                 let _ = OpenOptions::new().write(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(folder.join(name));
             }
@@ -119,7 +119,7 @@ impl Containerd {
         }
         let folder = self.streams(id.as_str());
         let listening = UnixStream::connect(folder.join("out")).await;
-        let listening = listening.map_err(RuntimeError::host(format!("listen to container {id}")))?;
+        let listening = listening.map_err(RuntimeError::host(format!("attach to container {id}")))?;
         let ((stdout, output), (stderr, errors)) = (tokio::io::duplex(STREAM_BYTES), tokio::io::duplex(STREAM_BYTES));
         let (inside, let_in) = oneshot::channel();
         let listening = Ended(tokio::spawn(listen(listening, inside, output, errors)));
@@ -131,7 +131,7 @@ impl Containerd {
                 let sender = pipe::OpenOptions::new().open_sender(folder.join("in"));
                 let sender = sender.map_err(RuntimeError::host(format!("write to container {id}")))?;
                 let (ours, theirs) = tokio::io::duplex(STREAM_BYTES);
-                // A terminal has no end of its input.
+                // A terminal has no end of input.
                 let end =
                     if kind == labels::STDIN_ONCE && !terminal { InputEnd::Its } else { InputEnd::Leaves(leaves) };
                 tokio::spawn(feed(self.clone(), id.to_string(), theirs, sender, end));
@@ -142,7 +142,7 @@ impl Containerd {
         let (containerd, of) = (self.clone(), id.to_string());
         let exit = async move {
             let patience = tokio::select! {
-                // Listed, its remains are removed, and the logger ends.
+                // The next listing reaps the container, which ends the logger.
                 ended = containerd.wait(&of) => ended.map(|()| LAST_WORDS)?,
                 Ok(()) = left => ECHO,
             };
@@ -159,7 +159,7 @@ impl Containerd {
     }
 }
 
-/// A task that ends with whoever waits for it.
+/// A task that is aborted when its handle is dropped.
 struct Ended(tokio::task::JoinHandle<()>);
 
 impl Ended {
@@ -174,7 +174,7 @@ impl Drop for Ended {
     }
 }
 
-/// One that is left of an earlier start will do.
+/// Creates a FIFO, reusing one from an earlier start.
 fn fifo(path: &Path) -> io::Result<()> {
     match mkfifo(path, Mode::S_IRUSR | Mode::S_IWUSR) {
         Ok(()) | Err(Errno::EEXIST) => Ok(()),
@@ -182,18 +182,18 @@ fn fifo(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Starts a logger that no signal to us reaches.
+/// Starts a logger in its own process group, so that signals to Mesh do not reach it.
 fn start_logger(program: &Path, config: &LoggerConfig) -> io::Result<()> {
     let config = serde_json::to_string(config).map_err(io::Error::other)?;
     let mut command = Command::new(program);
     command.arg("logger").arg(config).process_group(0);
     let mut logger = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-    // Only waits; if we end before it, it goes on.
+    // This thread only reaps the logger, which keeps running if Mesh exits first.
     std::thread::Builder::new().name("logger".into()).spawn(move || logger.wait())?;
     Ok(())
 }
 
-/// Takes a logger's parts apart, until it ends. The first that comes, a greeting as a rule, shows that we are let in.
+/// Demultiplexes a logger's frames until it exits. The first frame, usually a greeting, confirms the attachment.
 async fn listen(mut from: UnixStream, inside: oneshot::Sender<()>, mut output: DuplexStream, mut errors: DuplexStream) {
     let mut inside = Some(inside);
     let mut part = Vec::new();
@@ -203,7 +203,7 @@ async fn listen(mut from: UnixStream, inside: oneshot::Sender<()>, mut output: D
             return;
         }
         if let Some(inside) = inside.take() {
-            let _ = inside.send(()); // who no longer waits joined without it
+            let _ = inside.send(()); // the caller may have stopped waiting
         }
         let [number, length @ ..] = head;
         let length = u32::from_be_bytes(length) as usize;
@@ -215,22 +215,22 @@ async fn listen(mut from: UnixStream, inside: oneshot::Sender<()>, mut output: D
             return;
         }
         let to = if number == 2 { &mut errors } else { &mut output };
-        // Whoever reads no more misses nothing.
+        // Ignore a reader that has gone away.
         let _ = to.write_all(&part).await;
     }
 }
 
-/// What the end of a listener's input is.
+/// What happens when an attached client closes its input.
 enum InputEnd {
-    /// That of the container's.
+    /// The container's stdin is closed.
     Its,
-    /// That of his listening; the container runs on, and others may write to it.
+    /// The client detaches. The container keeps running, and other clients can write to it.
     Leaves(oneshot::Sender<()>),
 }
 
-/// Writes to a container.
+/// Copies a client's input to a container.
 async fn feed(containerd: Containerd, container: String, mut from: DuplexStream, mut to: pipe::Sender, end: InputEnd) {
-    // A container that has ended takes no more.
+    // The copy fails once the container has exited.
     let _ = tokio::io::copy(&mut from, &mut to).await;
     drop(to);
     match end {
@@ -239,7 +239,7 @@ async fn feed(containerd: Containerd, container: String, mut from: DuplexStream,
                 containerd.request(CloseIoRequest { container_id: container, exec_id: String::new(), stdin: true });
             let _ = containerd.tasks().close_io(request).await;
         }
-        // Who has gone already need not be told.
+        // The receiver may already be gone.
         InputEnd::Leaves(leaves) => drop(leaves.send(())),
     }
 }

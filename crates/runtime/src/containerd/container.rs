@@ -1,4 +1,4 @@
-//! Containers: made, started, stopped, listed, forgotten. What runs is in [`super::tasks`].
+//! Creates, starts, stops, lists and removes containers. [`super::tasks`] manages their processes.
 
 use std::{
     path::{Path, PathBuf},
@@ -34,7 +34,7 @@ use crate::{
     layers, oci,
 };
 
-/// Bytes read of an image's `/etc/passwd` and `/etc/group`: more is no list of users.
+/// Maximum bytes read from an image's `/etc/passwd` and `/etc/group`.
 const USERS_BYTES_MAX: u64 = 1 << 20;
 
 impl Containerd {
@@ -126,7 +126,7 @@ impl Containerd {
             keep(labels::LOG_LIMITS, format!("{bytes}/{files}"));
         }
         if let Some(users) = &namespaces.users {
-            keep(labels::USERS, serde_json::to_string(users).expect("a path of ours is text"));
+            keep(labels::USERS, serde_json::to_string(users).expect("the path is valid UTF-8"));
         }
         if spec.tty {
             keep(labels::TTY, true.to_string());
@@ -149,7 +149,7 @@ impl Containerd {
         })
     }
 
-    /// What runs the containers of a sandbox.
+    /// Returns the runtime for a sandbox's containers.
     fn runtime_of(&self, sandbox: &Record, users: Option<&Users>) -> Result<Runtime, RuntimeError> {
         if let Some(runtime) = sandbox.runtime.as_ref().filter(|_| has_container(sandbox)) {
             return Ok(runtime.clone());
@@ -163,14 +163,15 @@ impl Containerd {
         })
     }
 
-    /// The process namespace of a container that runs.
+    /// Returns the PID namespace of a running container.
     async fn process_namespace(&self, id: &str) -> Result<PathBuf, RuntimeError> {
-        let gone = || RuntimeError::Conflict { what: "container", id: id.to_string(), state: "does not run" };
+        let gone = || RuntimeError::Conflict { what: "container", id: id.to_string(), state: "is not running" };
         let process = self.task(id).await?.ok_or_else(gone)?;
         Ok(Path::new("/proc").join(process.pid.to_string()).join("ns/pid"))
     }
 
-    /// A container's root filesystem; made if it is not there, as when containerd took it for garbage.
+    /// Returns a container's root filesystem, creating it if it is missing, for example after containerd's garbage
+    /// collection.
     async fn rootfs(&self, id: &str, chain: &str) -> Result<Vec<Mount>, RuntimeError> {
         let mut snapshots = SnapshotsClient::new(self.channel());
         let (snapshotter, key) = (self.snapshotter(), id.to_owned());
@@ -182,7 +183,7 @@ impl Containerd {
                 let there = snapshots.mounts(self.request(MountsRequest { snapshotter, key })).await;
                 Ok(there.map_err(self.refused("find a root filesystem"))?.into_inner().mounts)
             }
-            Err(status) => Err(self.refused("make a root filesystem")(status)),
+            Err(status) => Err(self.refused("create a root filesystem")(status)),
         }
     }
 
@@ -262,14 +263,14 @@ impl Containerd {
         for record in records {
             let Some(identity) = Identity::from_labels(&record.labels) else { continue };
             let Some((sandbox, name)) = identity.container.clone() else { continue };
-            // Removed while it was listed.
+            // The container was removed during the listing.
             let Some(state) = self.state(&record, tasks.get(&record.id)).await? else { continue };
             found.push(container(record, identity, sandbox, name, state));
         }
         Ok(found)
     }
 
-    /// What a container does. An end that nobody has noticed yet is kept with the record.
+    /// Returns a container's state. A newly noticed exit is stored in the record.
     async fn state(&self, record: &Record, task: Option<&Process>) -> Result<Option<ContainerState>, RuntimeError> {
         if let Some(exit) = labels::exit_from_labels(&record.labels) {
             return Ok(Some(ContainerState::Exited(exit)));
@@ -282,8 +283,8 @@ impl Containerd {
         }
     }
 
-    /// The record and the task were read one after the other: only reading the task, then the record, again tells
-    /// whether this one has ended, and how. See [`Self::reap`] and [`Self::start_task`] for the order of their writes.
+    /// Confirms an exit. The record and the task were not read atomically, so read the task and then the record again.
+    /// See [`Self::reap`] and [`Self::start_task`] for the order of their writes.
     async fn ended(&self, id: &str) -> Result<Option<ContainerState>, RuntimeError> {
         let task = self.task(id).await?;
         let Some(record) = self.record(id).await? else { return Ok(None) };
@@ -324,7 +325,7 @@ fn container(record: Record, identity: Identity, sandbox: SandboxId, name: Strin
     }
 }
 
-/// The image's word, if it is a signal.
+/// Returns the image's stop signal if it is valid, and otherwise SIGTERM.
 fn stop_signal(record: &Record) -> Signal {
     let named = record.labels.get(labels::STOP_SIGNAL).map(String::as_str).unwrap_or_default();
     let number = named.parse().ok().and_then(|number: i32| Signal::try_from(number).ok());
@@ -332,7 +333,7 @@ fn stop_signal(record: &Record) -> Signal {
     number.or_else(|| Signal::from_str(&full).ok()).unwrap_or(Signal::SIGTERM)
 }
 
-/// The folders that make up a root filesystem: the one that is written to, then those of the image, the topmost first.
+/// Returns the directories of a root filesystem: the writable layer, then the image layers from top to bottom.
 fn folders(rootfs: &[Mount]) -> Vec<PathBuf> {
     let mut folders: Vec<PathBuf> = Vec::new();
     for mount in rootfs {
@@ -346,7 +347,7 @@ fn folders(rootfs: &[Mount]) -> Vec<PathBuf> {
     folders
 }
 
-/// An image's `/etc/passwd` and `/etc/group`.
+/// Reads an image's `/etc/passwd` and `/etc/group`.
 fn users(rootfs: &[Mount]) -> (String, String) {
     let layers = folders(rootfs);
     let read = |path| layers::read(&layers, path, USERS_BYTES_MAX).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Commands in running containers, their streams over FIFOs that containerd's shim opens too.
+//! Executes commands in running containers. Their stdio uses FIFOs that containerd's shim also opens.
 
 use std::{
     fs, io,
@@ -29,19 +29,19 @@ use super::{
 };
 use crate::{ContainerId, Exec, ExecControl, ExecSpec, RuntimeError, TerminalSize, oci};
 
-/// The type of a command's description.
+/// The type URL of a process spec.
 const PROCESS_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/Process";
 
-/// Input that waits for the command.
+/// The size of the stdin buffer, in bytes.
 const STDIN_BYTES: usize = 64 * 1024;
 
-/// A command that has ended keeps its output so long for a reader that lets it wait.
+/// How long an exited command's output is kept for a slow reader.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Tells commands started in the same instant apart.
+/// Distinguishes commands that start at the same instant.
 static SEQUENCE: AtomicU64 = AtomicU64::new(0);
 
-/// A command in a container.
+/// An exec process in a container.
 #[derive(Clone)]
 struct Process {
     containerd: Containerd,
@@ -73,7 +73,7 @@ impl Containerd {
     }
 }
 
-/// Our ends of a command's streams.
+/// This side of a command's streams.
 struct Streams {
     stdin: Option<pipe::Sender>,
     stdout: pipe::Receiver,
@@ -87,7 +87,7 @@ impl Process {
             true => self.folder.join(name).display().to_string(),
             false => String::new(),
         };
-        blocking("make a command's streams", move || make_fifos(&folder, stdin, stderr)).await?;
+        blocking("create a command's streams", move || make_fifos(&folder, stdin, stderr)).await?;
         let streams = self.open(stdin, stderr).map_err(RuntimeError::host("open a command's streams"))?;
         let exec = ExecProcessRequest {
             container_id: self.container.clone(),
@@ -99,17 +99,18 @@ impl Process {
             exec_id: self.id.clone(),
         };
         let containerd = &self.containerd;
-        containerd.tasks().exec(containerd.request(exec)).await.map_err(containerd.refused("make a command"))?;
+        containerd.tasks().exec(containerd.request(exec)).await.map_err(containerd.refused("create an exec process"))?;
         let start = StartRequest { container_id: self.container.clone(), exec_id: self.id.clone() };
         let started = containerd.tasks().start(containerd.request(start)).await;
         started.map_err(|status| RuntimeError::Exec { message: status.message().to_owned() })?;
         Ok(streams)
     }
 
-    /// Opened before the shim opens them, read only after: a FIFO without a writer looks as if it had ended.
+    /// Opens the FIFOs. They must be opened before the shim opens them and read only afterwards, because a FIFO without
+    /// a writer reads as EOF.
     fn open(&self, stdin: bool, stderr: bool) -> io::Result<Streams> {
         let receiver = |name: &str| pipe::OpenOptions::new().open_receiver(self.folder.join(name));
-        // Open for both, so that neither side waits for the other.
+        // Open read-write, so that neither side blocks waiting for the other.
         let sender = |name: &str| pipe::OpenOptions::new().read_write(true).open_sender(self.folder.join(name));
         Ok(Streams {
             stdin: stdin.then(|| sender("stdin")).transpose()?,
@@ -119,7 +120,7 @@ impl Process {
     }
 
     fn watch(self, streams: Streams) -> Exec {
-        // Nothing is sent: it tells when all readers are gone.
+        // Nothing is sent on this channel. It closes when all readers are dropped.
         let (reading, read) = mpsc::channel(1);
         let stdin = streams.stdin.map(|fifo| {
             let (ours, theirs) = tokio::io::duplex(STDIN_BYTES);
@@ -144,7 +145,7 @@ impl Process {
             if let Some(pump) = pump {
                 pump.abort();
             }
-            // Who asked may have gone.
+            // The caller may be gone.
             let _ = exited.send(ended);
             self.drain(read).await;
             self.clean().await;
@@ -157,7 +158,7 @@ impl Process {
             exit: Box::pin(async move {
                 let ended = exit.await;
                 drop(keep);
-                ended.unwrap_or_else(|_| Err(RuntimeError::Exec { message: "it was abandoned".to_owned() }))
+                ended.unwrap_or_else(|_| Err(RuntimeError::Exec { message: "the exec task was cancelled".to_owned() }))
             }),
         }
     }
@@ -174,12 +175,12 @@ impl Process {
         let signal = nix::sys::signal::Signal::SIGKILL as u32;
         let (container_id, exec_id) = (self.container.clone(), self.id.clone());
         let request = self.containerd.request(KillRequest { container_id, exec_id, signal, all: false });
-        // It may have ended by itself.
+        // The process may already have exited.
         let _ = self.containerd.tasks().kill(request).await;
     }
 
     async fn pump(self, mut from: DuplexStream, mut to: pipe::Sender) {
-        // A command that has ended takes no more.
+        // The copy fails once the command has exited.
         let _ = tokio::io::copy(&mut from, &mut to).await;
         drop(to);
         let (container_id, exec_id) = (self.container.clone(), self.id.clone());
@@ -187,12 +188,12 @@ impl Process {
         let _ = self.containerd.tasks().close_io(request).await;
     }
 
-    /// The shim drops what is in its streams when the process is removed.
+    /// Waits for the readers to finish, because the shim discards buffered output when the process is deleted.
     async fn drain(&self, mut read: mpsc::Receiver<()>) {
         let _ = timeout(DRAIN_TIMEOUT, read.recv()).await;
     }
 
-    /// Removes what is left; what fails here, goes with the container or the next boot.
+    /// Deletes the process and its FIFOs. Anything left over disappears with the container or at the next boot.
     async fn clean(&self) {
         let (container_id, exec_id) = (self.container.clone(), self.id.clone());
         let request = self.containerd.request(DeleteProcessRequest { container_id, exec_id });
@@ -210,7 +211,7 @@ fn make_fifos(folder: &Path, stdin: bool, stderr: bool) -> io::Result<()> {
     Ok(())
 }
 
-/// A stream that tells when it is let go.
+/// A stream that signals when it is dropped.
 struct Tracked {
     inner: pipe::Receiver,
     _reading: mpsc::Sender<()>,

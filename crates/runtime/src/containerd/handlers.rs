@@ -1,8 +1,9 @@
-//! What runs containers in place of runc, by the names that RuntimeClasses have for it. Main function: [`find`]; main type: [`Program`].
+//! Resolves RuntimeClass handlers to shims and OCI runtimes.
 //!
-//! containerd's own configuration comes first, as its other users know it. A handler that it does not name is looked for among what is
-//! installed: to install a shim and to make a RuntimeClass is all that an operator has to do. Spec:
-//! <https://github.com/containerd/containerd/blob/main/docs/cri/config.md#runtime-classes>.
+//! containerd's own configuration takes precedence. A handler that is not configured there is looked up among the
+//! installed binaries, so an operator only needs to install a shim and create a RuntimeClass.
+//!
+//! See <https://github.com/containerd/containerd/blob/main/docs/cri/config.md#runtime-classes>.
 
 mod installed;
 
@@ -20,19 +21,19 @@ use toml_edit::{DocumentMut, Item, TableLike};
 use super::SHIM;
 pub(super) use installed::Installed;
 
-/// The one that every node has.
+/// The default handler, which every node has.
 const USUAL: &str = "runc";
 
-/// Where containerd 1 and 2 keep them.
+/// The plugin sections that hold the handlers in containerd 1 and 2.
 const PLUGINS: [&str; 2] = ["io.containerd.grpc.v1.cri", "io.containerd.cri.v1.runtime"];
 
-/// Files that are read for one answer.
+/// Maximum configuration files read per lookup.
 const FILES_MAX: usize = 64;
 
-/// What the shim is told, as far as we say anything.
+/// The subset of the runc shim's options that Mesh sets.
 #[derive(Clone, PartialEq, Message)]
 struct Options {
-    /// Whose the streams of commands are.
+    /// The owner of a process's stdio.
     #[prost(uint32, tag = "4")]
     io_uid: u32,
     #[prost(uint32, tag = "5")]
@@ -41,7 +42,7 @@ struct Options {
     binary_name: String,
 }
 
-/// What shims of others are told: containerd's message for all of them.
+/// containerd's generic options message for other shims.
 #[derive(Clone, PartialEq, Message)]
 struct ShimOptions {
     #[prost(string, tag = "1")]
@@ -50,21 +51,21 @@ struct ShimOptions {
     config_path: String,
 }
 
-/// What runs the containers of a pod.
+/// A resolved runtime handler.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Program {
-    /// The type of its shim, or the shim's path.
+    /// The shim's runtime type or path.
     shim: String,
-    /// What the shim is told; `None`: nothing.
+    /// The shim's options, if any.
     options: Option<Any>,
-    /// Privileged containers do not have the host's devices.
+    /// Whether privileged containers are denied the host's devices.
     pub(super) hides_devices: bool,
-    /// Annotations of pods that it is told, as names or beginnings of names that end in `*`.
+    /// The pod annotations passed to the shim, as names or prefixes that end in `*`.
     annotations: Vec<String>,
 }
 
 impl Program {
-    /// By containerd's shim for runc; `program`: a low-level runtime that is called as runc is.
+    /// Uses containerd's runc shim. `binary` optionally names a runc-compatible OCI runtime.
     fn called_as_runc(program: Option<&str>) -> Self {
         let options = program.map(|name| any(&Options { binary_name: name.to_owned(), ..Options::default() }));
         Self { shim: SHIM.to_owned(), options, hides_devices: false, annotations: Vec::new() }
@@ -74,12 +75,12 @@ impl Program {
         Self { shim: shim.into(), options: None, hides_devices: false, annotations: Vec::new() }
     }
 
-    /// As containerd records it.
+    /// Returns the runtime field of a containerd record.
     pub(super) fn runtime(&self) -> Runtime {
         Runtime { name: self.shim.clone(), options: self.options.clone() }
     }
 
-    /// Those of a pod's annotations that it is told.
+    /// Returns the pod annotations that are passed to the shim.
     pub(super) fn told(&self, annotations: &BTreeMap<String, String>) -> BTreeMap<String, String> {
         let fits = |name: &str| {
             self.annotations
@@ -90,15 +91,16 @@ impl Program {
     }
 }
 
-/// Whether a shim brings kernels or machines of its own, and wants a container for the sandbox, to put others beside it: all but runc's.
+/// Returns whether the shim needs a sandbox container. All shims except runc's do, because they run their own kernel or
+/// VM.
 pub(super) fn wants_sandbox(runtime: Option<&Runtime>) -> bool {
     runtime.is_some_and(|runtime| runtime.name != SHIM)
 }
 
-/// What runs the containers of this handler.
+/// Resolves a handler.
 ///
 /// # Errors
-/// That there is no such handler here, and what helps.
+/// Fails with a suggested fix if the handler is not available on this node.
 pub(super) fn find(config: &Path, installed: &Installed, handler: &str) -> Result<Program, String> {
     let documents = read(config)?;
     if let Some(found) = tables(&documents).find_map(|table| table.get(handler)) {
@@ -109,14 +111,15 @@ pub(super) fn find(config: &Path, installed: &Installed, handler: &str) -> Resul
     }
     installed.find(handler).ok_or_else(|| {
         format!(
-            "no runtime for {handler:?} is configured: install {} on this node, or name it in {}",
+            "no runtime for {handler:?} is configured: install {} on this node, or configure it in {}",
             Installed::wanted(handler),
             config.display()
         )
     })
 }
 
-/// All handlers that [`find`] finds, the usual one, which needs no name, first; and whether pods may have users of their own there.
+/// Returns every handler that [`find`] can resolve, and whether it supports user namespaces. The default handler has
+/// the empty name and comes first.
 pub(super) fn all(config: &Path, installed: &Installed) -> BTreeMap<String, bool> {
     let documents = read(config).unwrap_or_default();
     let named = tables(&documents).filter_map(Item::as_table_like).flat_map(TableLike::iter);
@@ -126,12 +129,12 @@ pub(super) fn all(config: &Path, installed: &Installed) -> BTreeMap<String, bool
     all.map(|(name, program)| (name, !wants_sandbox(Some(&program.runtime())))).collect()
 }
 
-/// The configuration and what it imports.
+/// Reads the configuration file and its imports.
 fn read(config: &Path) -> Result<Vec<DocumentMut>, String> {
     let (mut files, mut documents) = (vec![config.to_owned()], Vec::new());
     while let Some(path) = files.get(documents.len()).filter(|_| documents.len() < FILES_MAX) {
         let text = fs::read_to_string(path).unwrap_or_default();
-        let document: DocumentMut = text.parse().map_err(|_| format!("{} cannot be read", path.display()))?;
+        let document: DocumentMut = text.parse().map_err(|_| format!("cannot parse {}", path.display()))?;
         files.extend(imports(&document, config));
         documents.push(document);
     }
@@ -142,7 +145,7 @@ fn tables(documents: &[DocumentMut]) -> impl Iterator<Item = &Item> {
     documents.iter().flat_map(|document| PLUGINS.iter().filter_map(|plugin| table(document, plugin)))
 }
 
-/// The same, for containers with users of their own, whose root this is.
+/// Returns the options with stdio owned by `root`, the host ID of the root user in the container's user namespace.
 pub(super) fn owned(options: Option<Any>, root: u32) -> Any {
     let told = options.and_then(|told| Options::decode(&*told.value).ok()).unwrap_or_default();
     any(&Options { io_uid: root, io_gid: root, ..told })
@@ -174,7 +177,7 @@ fn configured(found: &Item) -> Program {
     program
 }
 
-/// Further files: paths, of which the last part may be `*.toml`.
+/// Returns the imported files. The last path component may be a pattern such as `*.toml`.
 fn imports(document: &DocumentMut, config: &Path) -> Vec<PathBuf> {
     let home = config.parent().unwrap_or(Path::new("/"));
     let named = document.get("imports").and_then(Item::as_array).into_iter().flatten().filter_map(|one| one.as_str());
@@ -207,11 +210,11 @@ runtime_type = "io.containerd.kata.v2"
 "#;
 
     #[test]
-    fn handlers_are_those_of_containerd_then_those_that_are_installed() {
-        let dir = tempfile::tempdir().expect("a folder");
+    fn configured_handlers_override_installed_ones() {
+        let dir = tempfile::tempdir().expect("a directory");
         let config = dir.path().join("config.toml");
         let programs = dir.path().join("bin");
-        fs::create_dir(&programs).expect("a folder");
+        fs::create_dir(&programs).expect("a directory");
         let installed = Installed::within(vec![programs.clone()]);
         let check = |handler: &str, shim: &str, program: &str| {
             let found = find(&config, &installed, handler).expect("found").runtime();
@@ -221,10 +224,10 @@ runtime_type = "io.containerd.kata.v2"
         };
         check("runc", SHIM, "");
         check("", SHIM, "");
-        let missing = find(&config, &installed, "nvidia").expect_err("it is not there");
+        let missing = find(&config, &installed, "nvidia").expect_err("the handler is not installed");
         assert!(missing.starts_with("no runtime for \"nvidia\" is configured: install nvidia-container-runtime on"));
         fs::write(&config, CONFIG).expect("writes");
-        fs::create_dir(dir.path().join("more")).expect("a folder");
+        fs::create_dir(dir.path().join("more")).expect("a directory");
         let more =
             "[plugins.\"io.containerd.cri.v1.runtime\".containerd.runtimes.crun]\noptions = { BinaryName = \"own\" }\n";
         fs::write(dir.path().join("more/crun.toml"), more).expect("writes");
@@ -251,7 +254,7 @@ runtime_type = "io.containerd.kata.v2"
     }
 
     #[test]
-    fn a_shim_is_told_what_its_configuration_lets_through() {
+    fn shim_gets_configured_options_and_annotations() {
         let text = "pod_annotations = ['io.katacontainers.*', 'mine']\nruntime_type = 'io.containerd.kata.v2'\n\
                     privileged_without_host_devices = true\n[options]\nConfigPath = '/etc/kata.toml'\n";
         let document: DocumentMut = text.parse().expect("TOML");

@@ -1,4 +1,4 @@
-//! Images that are there, by name.
+//! Looks up, lists and removes local images.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -15,16 +15,16 @@ use tonic::Code;
 use super::Containerd;
 use crate::{Image, ImageConfig, RuntimeError, archive::Manifest, labels};
 
-/// Images whose configuration is remembered; past it all are read anew.
+/// Maximum number of cached image configurations. The cache is cleared when it is full.
 const CACHE_IMAGES_MAX: usize = 1024;
 
-/// Bytes of a manifest or configuration: the registries' own limit.
+/// Maximum size of a manifest or configuration, the same limit as in registries.
 const JSON_BYTES_MAX: usize = 4 << 20;
 
-/// By digest of the manifest.
+/// Image details by manifest digest.
 pub(super) type Cache = HashMap<String, Arc<Details>>;
 
-/// What an image's content says.
+/// The details read from an image's manifest and configuration.
 #[derive(Debug)]
 pub(super) struct Details {
     config: ImageConfig,
@@ -32,14 +32,14 @@ pub(super) struct Details {
     size: u64,
 }
 
-/// An image, and the snapshot that its containers start from.
+/// An image and the chain ID of the snapshot that its containers start from.
 #[derive(Debug)]
 pub(super) struct Found {
     pub(super) image: Image,
     pub(super) chain: String,
 }
 
-/// An image's configuration, as far as we use it.
+/// The fields of an image configuration that are used here.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct Configuration {
     #[serde(default)]
@@ -64,7 +64,7 @@ struct Run {
     stop_signal: Option<String>,
 }
 
-/// The full form of a reference.
+/// Returns the fully qualified form of a reference.
 pub(crate) fn full(reference: &str) -> Result<String, RuntimeError> {
     let invalid = |error: oci_spec::distribution::ParseError| RuntimeError::Invalid {
         field: "image",
@@ -74,7 +74,7 @@ pub(crate) fn full(reference: &str) -> Result<String, RuntimeError> {
     Ok(crate::reference::parse(reference).map_err(invalid)?.whole())
 }
 
-/// What an image's configuration says about running it.
+/// Parses the execution parameters from an image configuration.
 pub(crate) fn configuration(bytes: &[u8]) -> Result<ImageConfig, RuntimeError> {
     let parsed: Configuration = serde_json::from_slice(bytes).map_err(|error| RuntimeError::Invalid {
         field: "image configuration",
@@ -84,7 +84,7 @@ pub(crate) fn configuration(bytes: &[u8]) -> Result<ImageConfig, RuntimeError> {
     Ok(image_config(parsed.config.unwrap_or_default()))
 }
 
-/// The snapshots of an image's layers, from the lowest on.
+/// Returns the chain IDs of an image's layers, from the bottom up.
 pub(super) fn chains(diff_ids: &[String]) -> Vec<String> {
     let mut chains: Vec<String> = Vec::with_capacity(diff_ids.len());
     for diff in diff_ids {
@@ -120,7 +120,7 @@ impl Containerd {
         }
     }
 
-    /// An image that is here, and the digest that its name had at its registry when it was pulled.
+    /// Returns a local image and the digest that its tag had in the registry when it was pulled.
     pub(super) async fn named(&self, whole: &str) -> Result<Option<(String, Image)>, RuntimeError> {
         let request = self.request(GetImageRequest { name: whole.to_owned() });
         let Ok(answer) = ImagesClient::new(self.channel()).get(request).await else { return Ok(None) };
@@ -129,7 +129,7 @@ impl Containerd {
         Ok(self.found(named).await?.map(|found| (digest, found.image)))
     }
 
-    /// Notes the digest that a name has at its registry.
+    /// Records the digest that a tag has in its registry.
     pub(super) async fn note_name(&self, whole: &str, digest: &str) -> Result<(), RuntimeError> {
         let labels = HashMap::from([(labels::TAG_DIGEST.to_owned(), digest.to_owned())]);
         let image = Some(Named { name: whole.to_owned(), labels, ..Named::default() });
@@ -147,7 +147,7 @@ impl Containerd {
         }
     }
 
-    /// `None` for one whose content is not all there, or not of this platform.
+    /// Loads an image's details. Returns `None` if its content is incomplete or is for another platform.
     async fn found(&self, named: Named) -> Result<Option<Found>, RuntimeError> {
         let Some(target) = named.target else { return Ok(None) };
         let Some(details) = self.details(&target.digest).await? else { return Ok(None) };
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn references_are_made_full() {
+    fn qualifies_references() {
         check("busybox", Some("docker.io/library/busybox:latest"));
         check("me/app:1", Some("docker.io/me/app:1"));
         check("localhost:5000/app", Some("localhost:5000/app:latest"));
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn chains_follow_the_specification() {
+    fn chain_ids_follow_the_spec() {
         let diffs = ["sha256:a".to_owned(), "sha256:b".to_owned()];
         let upper = format!("sha256:{}", hex(&Sha256::digest("sha256:a sha256:b")));
         assert_eq!(chains(&diffs), ["sha256:a".to_owned(), upper]);

@@ -1,4 +1,4 @@
-//! Images from an archive: read here, stored by [`super::store`].
+//! Imports images from an archive. [`super::store`] stores their content.
 
 use std::{
     collections::HashMap,
@@ -21,7 +21,7 @@ use crate::{
     archive::{self, Archived},
 };
 
-/// Parts that were read and wait to be sent.
+/// Maximum chunks that are read but not yet sent.
 const PARTS_MAX: usize = 2;
 
 impl Containerd {
@@ -64,12 +64,12 @@ impl Containerd {
     }
 }
 
-/// A part of a file, read beside the runtime's workers.
+/// Streams a range of a file, reading it on a blocking thread.
 fn section(path: PathBuf, offset: u64, size: u64) -> Parts {
     let (sender, receiver) = mpsc::channel(PARTS_MAX);
     spawn_blocking(move || {
         if let Err(error) = read(&path, offset, size, &sender) {
-            // Who does not listen needs no reason.
+            // The receiver may be gone.
             let _ = sender.blocking_send(Err(error));
         }
     });

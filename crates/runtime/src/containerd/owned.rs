@@ -1,7 +1,7 @@
-//! Files for containers whose pod has users of its own: volumes and the layers of images, shown with the owners that these are to see.
+//! Idmapped mounts of volumes and image layers for pods with user namespaces.
 //!
-//! The low-level runtime takes them as they are, and so does containerd: neither has to know of idmapped mounts. What is shown is
-//! hidden again once the container has started, for it has its own mounts then.
+//! The mounts are prepared here, so neither the OCI runtime nor containerd needs to support idmapped mounts. They are
+//! removed once the container has started, because it then has its own.
 
 use std::{
     fs,
@@ -22,11 +22,11 @@ use crate::{
     users::{UserNamespace, hide},
 };
 
-/// Where it is tried whether all this works, below our folder; and with whose ids.
+/// The subdirectory and the first ID used for probing whether idmapped mounts work.
 const TRIAL: &str = "users";
 const TRIAL_FIRST: u32 = 1 << 16;
 
-/// What a file system may forbid, as mount options say it.
+/// Restrictive filesystem flags and their mount options.
 const FORBIDDEN: [(FsFlags, &str); 4] = [
     (FsFlags::ST_RDONLY, "ro"),
     (FsFlags::ST_NOSUID, "nosuid"),
@@ -35,7 +35,7 @@ const FORBIDDEN: [(FsFlags, &str); 4] = [
 ];
 
 impl Containerd {
-    /// A container whose volumes are as its own users are to see them.
+    /// Returns the container spec with its volumes replaced by idmapped mounts.
     pub(super) async fn with_owned_volumes(
         &self,
         id: &ContainerId,
@@ -62,7 +62,7 @@ impl Containerd {
         .await
     }
 
-    /// A root filesystem whose files are as the container's own users are to see them, where it has any.
+    /// Returns the root filesystem with idmapped layers, if the container has a user namespace.
     pub(super) async fn with_owned_layers(
         &self,
         record: &Record,
@@ -72,10 +72,10 @@ impl Containerd {
         blocking("prepare the container's root filesystem", move || layers(&users, &folder, rootfs)).await
     }
 
-    /// The container has its own mounts, or will never have them.
+    /// Removes the idmapped mounts once the container has started or failed to start.
     pub(super) async fn hide_owned(&self, record: &Record) -> Result<(), RuntimeError> {
         let Some((_, folder)) = self.owned(record) else { return Ok(()) };
-        blocking("unmount what a container was made of", move || hide(&folder)).await
+        blocking("unmount a container's idmapped mounts", move || hide(&folder)).await
     }
 
     fn owned(&self, record: &Record) -> Option<(Users, PathBuf)> {
@@ -87,8 +87,8 @@ impl Containerd {
     pub(super) async fn find_features(&self) -> Result<Features, RuntimeError> {
         let images = self.images_folder().await?;
         let (pins, folder) = (self.shared.pins.clone(), self.shared.config.state.join(TRIAL));
-        // Shows them, to users that nobody is, what pods are made of: images, and memory, where Secrets are.
-        let tried = blocking("try users of a pod's own", move || {
+        // Try to idmap what pods need for an unused ID range: the image directory, and a tmpfs as used for Secrets.
+        let tried = blocking("probe for user namespace support", move || {
             hide(&folder)?;
             fs::create_dir_all(&folder)?;
             let users = Users { path: folder.join("namespace"), first: TRIAL_FIRST, count: TRIAL_FIRST };
@@ -104,7 +104,7 @@ impl Containerd {
     }
 }
 
-/// Shows the folders of which a root filesystem is made, below `folder`.
+/// Creates idmapped mounts of a root filesystem's layers under `dir`.
 pub(super) fn layers(users: &Users, folder: &Path, mut rootfs: Vec<Mount>) -> std::io::Result<Vec<Mount>> {
     fs::create_dir_all(folder)?;
     let mut shown = 0;
@@ -122,7 +122,8 @@ pub(super) fn layers(users: &Users, folder: &Path, mut rootfs: Vec<Mount>) -> st
                 let lower: std::io::Result<Vec<String>> = lower.split(':').map(&mut show).collect();
                 *option = format!("lowerdir={}", lower?.join(":"));
             } else if let Some(upper) = option.strip_prefix("upperdir=") {
-                // Written with the host's ids: an overlay makes its own files there as the host's root, whom no mapping knows.
+                // The upper directory uses host IDs, because overlayfs creates its own files there as the host's root,
+                // which no mapping covers.
                 let found = fs::metadata(upper)?;
                 if found.uid() < users.count {
                     chown(upper, Some(users.first + found.uid()), Some(users.first + found.gid()))?;

@@ -1,5 +1,5 @@
-//! Images from a registry: fetched by [`crate::registry`], stored by [`super::store`]. Dropping a pull ends it; what it has
-//! stored is found by the next for a day.
+//! Pulls images. [`crate::registry`] fetches them and [`super::store`] stores them. Dropping a pull cancels it, and a
+//! retry within a day reuses the stored content.
 
 use std::collections::HashMap;
 
@@ -15,10 +15,10 @@ use crate::{
     registry::{Fetched, Registry},
 };
 
-/// Layers of one image fetched at once: containerd's own number.
+/// Maximum layers of one image fetched concurrently, as in containerd.
 pub(super) const LAYERS_MAX: usize = 3;
 
-/// How deep an index may hold another.
+/// Maximum depth of nested indexes.
 const DEPTH_MAX: usize = 4;
 
 impl Containerd {
@@ -35,7 +35,7 @@ impl Containerd {
         let _place = self.shared.pulls.acquire().await.map_err(|_| invalid("the runtime is closed".to_owned()))?;
         let registry = Registry::of(&parsed, credentials, &self.shared.config.registries)?;
         let name = parsed.digest().or(parsed.tag()).unwrap_or("latest");
-        // Most often a tag means what it meant: then nothing is fetched, and nothing counted.
+        // Usually the tag is unchanged. Then nothing is fetched, and nothing counts toward rate limits.
         if let Some((known, image)) = self.named(&whole).await.map_err(&of_runtime)?
             && registry.digest(name).await.is_some_and(|digest| digest == known)
         {
@@ -55,10 +55,10 @@ impl Containerd {
         let installed = self.install(&described, std::slice::from_ref(&whole), &lease).await.map_err(&of_runtime)?;
         self.end_lease(lease).await.map_err(&of_runtime)?;
         self.note_name(&whole, &meant).await.map_err(&of_runtime)?;
-        installed.into_iter().next().ok_or_else(|| registry.unusable("it was removed while it was pulled".to_owned()))
+        installed.into_iter().next().ok_or_else(|| registry.unusable("the image was removed during the pull".to_owned()))
     }
 
-    /// Stores a layer, unless it is there; only then `blob` is asked.
+    /// Stores a layer unless it is already present. `blob` is polled only if it is needed.
     pub(super) async fn fetch(
         &self,
         layer: &Descriptor,
@@ -81,7 +81,7 @@ impl Containerd {
     }
 }
 
-/// The digest that a name means, and the manifest that it leads to on this machine, through indexes.
+/// Resolves a tag or digest through any indexes. Returns its digest and the manifest for this platform.
 async fn resolve(registry: &Registry, name: &str, whole: &str) -> Result<(String, Fetched, Manifest), PullError> {
     let (mut name, mut meant) = (name.to_owned(), None);
     for _ in 0..DEPTH_MAX {
@@ -94,7 +94,7 @@ async fn resolve(registry: &Registry, name: &str, whole: &str) -> Result<(String
             return Ok((meant, fetched, manifest));
         }
         let index = archive::index(&fetched.bytes);
-        let index = index.ok_or_else(|| registry.unusable(format!("{} is no manifest", fetched.media_type)))?;
+        let index = index.ok_or_else(|| registry.unusable(format!("{} is not an image manifest", fetched.media_type)))?;
         match index.into_iter().find(Descriptor::fits) {
             Some(found) => name = found.digest,
             None => return Err(PullError::Platform { reference: whole.to_owned() }),

@@ -1,4 +1,4 @@
-//! Sandboxes: a record in containerd, and namespaces pinned beside it.
+//! Pod sandboxes: a containerd record plus pinned namespaces.
 
 use containerd_client::services::v1::{
     Container as Record, CreateContainerRequest, DeleteContainerRequest, containers_client::ContainersClient,
@@ -20,7 +20,7 @@ use crate::{
     oci,
 };
 
-/// The type of a container's description.
+/// The type URL of a container spec.
 pub(super) const SPEC_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/Spec";
 
 impl Containerd {
@@ -34,13 +34,13 @@ impl Containerd {
             let why = format!("RuntimeClass handler {:?} does not support user namespaces", spec.handler);
             return Err(RuntimeError::NoHandler(why));
         }
-        // The record first: namespaces without one would never be found again.
+        // Create the record first, because namespaces without one would leak.
         let described = if has_container { self.describe_sandbox(&id, spec, &program) } else { serde_json::json!({}) };
         self.create_record(sandbox_record(&id, spec, &program, &described)).await?;
         let (pins, mut wanted, of) = (self.shared.pins.clone(), spec.clone(), id.clone());
-        // The sandbox's own container is the first process there.
+        // The sandbox container is the first process in the shared PID namespace.
         wanted.namespaces.shared_pid &= !has_container;
-        blocking("make a pod's namespaces", move || pins.make(&of, &wanted)).await?;
+        blocking("create a pod's namespaces", move || pins.make(&of, &wanted)).await?;
         self.start_sandbox(&id).await?;
         Ok(id)
     }
@@ -51,7 +51,7 @@ impl Containerd {
         }
         self.stop_sandbox_container(id).await?;
         let (pins, of) = (self.shared.pins.clone(), id.clone());
-        blocking("take a pod's namespaces away", move || pins.remove(&of)).await
+        blocking("remove a pod's namespaces", move || pins.remove(&of)).await
     }
 
     pub(super) async fn forget_sandbox(&self, id: &SandboxId) -> Result<(), RuntimeError> {
@@ -62,7 +62,7 @@ impl Containerd {
         let Some(record) = self.record(id.as_str()).await? else { return Ok(()) };
         if let Some(group) = record.labels.get(labels::CGROUP) {
             let (cgroups, group) = (self.shared.cgroups.clone(), group.clone());
-            blocking("remove a pod's control group", move || cgroups.remove(group.as_ref())).await?;
+            blocking("remove a pod's cgroup", move || cgroups.remove(group.as_ref())).await?;
         }
         self.delete_record(id.as_str()).await
     }
@@ -95,11 +95,11 @@ impl Containerd {
         Ok(records.into_iter().map(|record| ContainerId::from(record.id)).collect())
     }
 
-    /// Makes a record that is not there yet.
+    /// Creates a record unless it already exists.
     pub(super) async fn create_record(&self, record: Record) -> Result<(), RuntimeError> {
         let request = self.request(CreateContainerRequest { container: Some(record) });
         match ContainersClient::new(self.channel()).create(request).await {
-            Err(status) if status.code() != Code::AlreadyExists => Err(self.refused("record a container")(status)),
+            Err(status) if status.code() != Code::AlreadyExists => Err(self.refused("create a container")(status)),
             _ => Ok(()),
         }
     }
@@ -107,7 +107,7 @@ impl Containerd {
     pub(super) async fn delete_record(&self, id: &str) -> Result<(), RuntimeError> {
         let request = self.request(DeleteContainerRequest { id: id.to_owned() });
         match ContainersClient::new(self.channel()).delete(request).await {
-            Err(status) if status.code() != Code::NotFound => Err(self.refused("forget a container")(status)),
+            Err(status) if status.code() != Code::NotFound => Err(self.refused("delete a container")(status)),
             _ => Ok(()),
         }
     }
@@ -119,7 +119,7 @@ fn sandbox_record(id: &SandboxId, spec: &SandboxSpec, program: &Program, describ
     let mut labels = identity.to_labels();
     labels.insert(labels::CGROUP.to_owned(), spec.cgroup_parent.display().to_string());
     labels.insert(labels::HANDLER.to_owned(), spec.handler.clone());
-    let namespaces = serde_json::to_string(&spec.namespaces).expect("paths of namespaces are text");
+    let namespaces = serde_json::to_string(&spec.namespaces).expect("namespace paths are valid UTF-8");
     labels.insert(labels::NAMESPACES.to_owned(), namespaces);
     if program.hides_devices {
         labels.insert(labels::HIDES_DEVICES.to_owned(), true.to_string());
@@ -127,14 +127,14 @@ fn sandbox_record(id: &SandboxId, spec: &SandboxSpec, program: &Program, describ
     Record {
         id: id.to_string(),
         labels,
-        // containerd wants both, of a record that never runs too.
+        // containerd requires a runtime and a spec even for a record that never runs.
         runtime: Some(program.runtime()),
         spec: Some(Any { type_url: SPEC_TYPE.to_owned(), value: described.to_string().into_bytes() }),
         ..Record::default()
     }
 }
 
-/// Runs what blocks beside the runtime's workers.
+/// Runs blocking work on the blocking thread pool.
 pub(super) async fn blocking<T: Send + 'static>(
     action: &'static str,
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,

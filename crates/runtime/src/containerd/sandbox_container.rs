@@ -1,5 +1,5 @@
-//! The container that stands for a pod's sandbox, for shims with kernels or machines of their own, such as gVisor's and Kata's: its task
-//! makes the kernel, in which the pod's containers run later. See [ADR 059](../../../../docs/adr/059-shims-of-others-get-the-sandbox-they-know.md).
+//! The sandbox container for shims that run their own kernel or VM, such as gVisor and Kata. Its task starts the kernel
+//! in which the pod's containers later run. See ADR 059.
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path, time::Duration};
 
@@ -20,18 +20,18 @@ use super::{
 };
 use crate::{RuntimeError, SandboxId, SandboxSpec, oci::sandbox as described, pause};
 
-/// Folder of its root filesystem, which all share, below our state; and the program in it.
+/// The shared root filesystem under the state directory, and the binary in it.
 const ROOT: &str = "pause";
 const PROGRAM: &str = "pause";
 
-/// What the low-level runtime mounts something at: it cannot make folders where nothing can be written.
+/// Mount points for the OCI runtime, which cannot create them in a read-only root.
 const POINTS: [&str; 4] = ["dev/shm", "etc", "proc", "sys"];
 
-/// A kernel that is killed ends so soon, or never.
+/// How long to wait for a killed sandbox kernel to exit.
 const END_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Containerd {
-    /// How containerd is told of a sandbox's container.
+    /// Returns the OCI spec of a sandbox container.
     pub(super) fn describe_sandbox(&self, id: &SandboxId, spec: &SandboxSpec, program: &Program) -> Value {
         let pins = &self.shared.pins;
         let ground = described::Ground {
@@ -45,7 +45,7 @@ impl Containerd {
         described::container(id, spec, &ground, program.told(&spec.annotations))
     }
 
-    /// Starts a sandbox's container, where its shim wants one and it does not run.
+    /// Starts the sandbox container if its shim needs one and it is not running.
     pub(super) async fn start_sandbox(&self, id: &SandboxId) -> Result<(), RuntimeError> {
         let Some(record) = self.record(id.as_str()).await?.filter(has_container) else {
             return Ok(());
@@ -57,7 +57,7 @@ impl Containerd {
         }
         let folder = self.shared.config.state.join(ROOT);
         let source = folder.display().to_string();
-        blocking("make the sandbox's root filesystem", move || write_root(&folder)).await?;
+        blocking("create the sandbox's root filesystem", move || write_root(&folder)).await?;
         let options = ["rbind", "ro"].map(str::to_owned).to_vec();
         let rootfs = vec![Mount { r#type: "bind".to_owned(), source, options, ..Mount::default() }];
         let create = CreateTaskRequest { container_id: record.id.clone(), rootfs, ..CreateTaskRequest::default() };
@@ -70,14 +70,14 @@ impl Containerd {
         match self.tasks().start(self.request(start)).await {
             Ok(_) => Ok(()),
             Err(status) => {
-                // The next try makes it anew.
+                // Clean up, so that the next try starts from scratch.
                 let _ = self.end_task(id.as_str()).await;
                 Err(refused(status))
             }
         }
     }
 
-    /// Ends a sandbox's container, if it has one.
+    /// Stops the sandbox container, if there is one.
     pub(super) async fn stop_sandbox_container(&self, id: &SandboxId) -> Result<(), RuntimeError> {
         match self.record(id.as_str()).await?.filter(has_container) {
             Some(_) => self.end_task(id.as_str()).await,
@@ -91,28 +91,28 @@ impl Containerd {
             self.kill(id, Signal::SIGKILL as i32, true).await?;
             let ended = timeout(END_TIMEOUT, self.wait(id)).await;
             ended
-                .map_err(|_| RuntimeError::Sandbox { message: format!("it has not ended within {END_TIMEOUT:?}") })??;
+                .map_err(|_| RuntimeError::Sandbox { message: format!("did not exit within {END_TIMEOUT:?}") })??;
         }
         self.delete_task(id).await
     }
 }
 
-/// Whether a sandbox's record is that of a container, too.
+/// Returns whether a sandbox has a sandbox container.
 pub(super) fn has_container(record: &Record) -> bool {
     handlers::wants_sandbox(record.runtime.as_ref())
 }
 
-/// Whether a sandbox's container runs, where it has one.
+/// Returns whether the sandbox container is running, or true if none is needed.
 pub(super) fn runs(record: &Record, task: Option<&Process>) -> bool {
     !has_container(record) || task.is_some_and(is_alive)
 }
 
-/// Made once: the name appears with the whole of it.
+/// Writes the pause root filesystem once. The binary appears atomically.
 fn write_root(folder: &Path) -> std::io::Result<()> {
     if folder.join(PROGRAM).exists() {
         return Ok(());
     }
-    let unknown = || std::io::Error::other("there is no program for the sandbox on this kind of machine");
+    let unknown = || std::io::Error::other("no pause binary is available for this architecture");
     let program = pause::program::bytes().ok_or_else(unknown)?;
     POINTS.iter().try_for_each(|point| fs::create_dir_all(folder.join(point)))?;
     let new = folder.join(format!("{PROGRAM}.{:?}", std::thread::current().id()));

@@ -1,4 +1,5 @@
-//! Images for other machines and from them, part by part. What comes is stored under its digest, which containerd checks.
+//! Transfers images to and from other nodes, blob by blob. Received blobs are stored under their digest, which
+//! containerd verifies.
 
 use std::{io, time::Duration};
 
@@ -14,10 +15,10 @@ use crate::{
     archive::{self, Descriptor, Manifest},
 };
 
-/// Bytes of a manifest or a configuration: the registries' own limit.
+/// Maximum size of a manifest or configuration, the same limit as in registries.
 const JSON_BYTES_MAX: usize = 4 << 20;
 
-/// A part that stands still for so long does not come any more.
+/// A blob transfer that stalls this long fails.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Containerd {
@@ -37,7 +38,8 @@ impl Containerd {
         }
     }
 
-    /// Whether a part is one of the image with this manifest: no name leads to what is not its own.
+    /// Returns whether a blob belongs to the image with this manifest, so that an image name cannot be used to read
+    /// other content.
     async fn holds(&self, manifest: &str, part: &str) -> Result<bool, RuntimeError> {
         if manifest == part {
             return Ok(true);
@@ -60,7 +62,7 @@ impl Containerd {
         let unusable = |reason: &str| PullError::Unusable { reference: whole.clone(), reason: reason.to_owned() };
         let _place = self.shared.pulls.acquire().await.map_err(|_| invalid("the runtime is closed".to_owned()))?;
         let manifest_bytes = small(source, digest, &whole).await?;
-        let manifest: Manifest = serde_json::from_slice(&manifest_bytes).map_err(|_| unusable("it has no manifest"))?;
+        let manifest: Manifest = serde_json::from_slice(&manifest_bytes).map_err(|_| unusable("the manifest is invalid"))?;
         let config_bytes = small(source, &manifest.config.digest, &whole).await?;
         if !archive::is_for_us(&config_bytes) {
             return Err(PullError::Platform { reference: whole.clone() });
@@ -81,7 +83,7 @@ impl Containerd {
         };
         let installed = self.install(&described, std::slice::from_ref(&whole), &lease).await.map_err(&of_runtime)?;
         self.end_lease(lease).await.map_err(&of_runtime)?;
-        installed.into_iter().next().ok_or_else(|| unusable("it was removed while it came"))
+        installed.into_iter().next().ok_or_else(|| unusable("the image was removed during the transfer"))
     }
 }
 
@@ -89,7 +91,7 @@ fn unreachable(whole: &str) -> impl Fn(io::Error) -> PullError + '_ {
     move |error| PullError::Unreachable { reference: whole.to_owned(), reason: error.to_string() }
 }
 
-/// A part that is read at once, and has its digest.
+/// Reads a small blob completely and verifies its digest.
 async fn small(source: &dyn ImageSource, digest: &str, whole: &str) -> Result<Vec<u8>, PullError> {
     let failed = unreachable(whole);
     let mut part = cut(source.part(digest).await.map_err(&failed)?, JSON_BYTES_MAX as u64);
@@ -100,27 +102,27 @@ async fn small(source: &dyn ImageSource, digest: &str, whole: &str) -> Result<Ve
     match archive::sha256(&bytes) {
         found if found == digest => Ok(bytes),
         found => {
-            let reason = format!("part {digest} is {found}: it was changed on its way");
+            let reason = format!("blob {digest} has digest {found}: it was changed in transit");
             Err(PullError::Unusable { reference: whole.to_owned(), reason })
         }
     }
 }
 
-/// A layer as it comes; who stores it checks its digest.
+/// Streams a layer. The content store verifies its digest.
 async fn large(source: &dyn ImageSource, layer: &Descriptor, whole: &str) -> Result<Part, PullError> {
     Ok(cut(source.part(&layer.digest).await.map_err(unreachable(whole))?, layer.size))
 }
 
-/// A part that may be so long and stand still for [`STALL_TIMEOUT`].
+/// Limits a blob stream to `bytes_max`, and fails it after a stall of [`STALL_TIMEOUT`].
 fn cut(part: Part, bytes_max: u64) -> Part {
     let next = move |(mut part, left): (Part, u64)| async move {
         let more = match timeout(STALL_TIMEOUT, part.next()).await {
             Ok(more) => more?,
-            Err(_) => Err(io::Error::other(format!("nothing came for {STALL_TIMEOUT:?}"))),
+            Err(_) => Err(io::Error::other(format!("no data received for {STALL_TIMEOUT:?}"))),
         };
         let more = more.and_then(|more| match left.checked_sub(more.len() as u64) {
             Some(left) => Ok((more, left)),
-            None => Err(io::Error::other("it is longer than it should be")),
+            None => Err(io::Error::other("the blob is longer than expected")),
         });
         match more {
             Ok((more, left)) => Some((Ok(more), (part, left))),
@@ -135,10 +137,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_part_that_is_too_long_breaks_off() {
+    async fn oversized_blob_fails() {
         let three = || stream::iter([Ok(Bytes::from_static(b"ab")), Ok(Bytes::from_static(b"c"))]).boxed();
         let read = |max| cut(three(), max).try_collect::<Vec<Bytes>>();
-        assert_eq!(read(3).await.expect("it fits").concat(), b"abc");
-        assert!(read(2).await.expect_err("it does not").to_string().contains("longer"));
+        assert_eq!(read(3).await.expect("the blob fits").concat(), b"abc");
+        assert!(read(2).await.expect_err("the blob is too long").to_string().contains("longer"));
     }
 }

@@ -1,4 +1,4 @@
-//! Images into containerd: content stored, layers unpacked, names set. What is there already is not stored again.
+//! Stores images in containerd: writes content, unpacks layers and sets names. Existing content is reused.
 
 use std::{collections::HashMap, io};
 
@@ -34,28 +34,28 @@ use crate::{
     archive::{Descriptor, Manifest},
 };
 
-/// Bytes of content sent at once: well below gRPC's 4 MiB.
+/// The chunk size for writing content, well below gRPC's 4 MiB limit.
 pub(super) const PART_BYTES: usize = 1 << 20;
 
-/// Parts that wait to be sent.
+/// Maximum chunks queued for sending.
 const PARTS_MAX: usize = 2;
 
-/// What was stored is not garbage for so long, if its image is not named: who tries again finds it.
+/// How long content without an image name is protected from garbage collection, so that a retry can reuse it.
 const LEASE_DURATION: SignedDuration = SignedDuration::from_hours(24);
 
-/// Keeps content that content refers to; followed by what it is.
+/// The label prefix for garbage collection references to content.
 const REFERS_CONTENT: &str = "containerd.io/gc.ref.content";
-/// Keeps a snapshot; followed by the snapshotter.
+/// The label prefix for a reference to a snapshot, followed by the snapshotter.
 const REFERS_SNAPSHOT: &str = "containerd.io/gc.ref.snapshot";
 
-/// Content as it comes.
+/// A stream of content.
 pub(super) type Parts = BoxStream<'static, io::Result<Bytes>>;
 
-/// Keeps what is stored under it.
+/// A containerd lease, which protects content from garbage collection.
 #[derive(Clone)]
 pub(super) struct Lease(String);
 
-/// What an image is, besides its layers.
+/// An image's manifest and configuration.
 pub(super) struct Described<'a> {
     pub(super) target: &'a Descriptor,
     pub(super) manifest: &'a Manifest,
@@ -64,7 +64,7 @@ pub(super) struct Described<'a> {
 }
 
 impl Containerd {
-    /// Makes an image of layers that are stored.
+    /// Creates an image from layers that are already stored.
     pub(super) async fn install(
         &self,
         image: &Described<'_>,
@@ -75,10 +75,10 @@ impl Containerd {
             |reason: &str| RuntimeError::Invalid { field: "image", value: names.join(", "), reason: reason.to_owned() };
         let (manifest, config) = (image.manifest, &image.manifest.config);
         let read: Configuration =
-            serde_json::from_slice(image.config_bytes).map_err(|_| damaged("its configuration cannot be read"))?;
+            serde_json::from_slice(image.config_bytes).map_err(|_| damaged("its configuration is malformed"))?;
         let diffs = &read.rootfs.diff_ids;
         if diffs.len() != manifest.layers.len() || diffs.is_empty() {
-            return Err(damaged("its layers do not fit its configuration"));
+            return Err(damaged("its layers do not match its configuration"));
         }
         let chains = chains(diffs);
         let top = chains.last().cloned().unwrap_or_default();
@@ -116,7 +116,7 @@ impl Containerd {
         self.write(part, parts, labels, lease).await?.map_err(RuntimeError::host("read content"))
     }
 
-    /// Whether content is there; it has these labels then, and is kept by the lease.
+    /// Returns whether content exists. If so, sets the labels and adds it to the lease.
     pub(super) async fn is_stored(
         &self,
         part: &Descriptor,
@@ -136,7 +136,7 @@ impl Containerd {
         Ok(true)
     }
 
-    /// Stores content, which must have its digest. The inner error is that of its source.
+    /// Writes content, which must match its digest. The inner error comes from the source stream.
     pub(super) async fn write(
         &self,
         part: &Descriptor,
@@ -166,7 +166,7 @@ impl Containerd {
         }
     }
 
-    /// Unpacks a layer onto those below, unless it is there.
+    /// Unpacks a layer on top of its parent, unless the snapshot already exists.
     async fn unpack(
         &self,
         layer: &Descriptor,
@@ -182,7 +182,7 @@ impl Containerd {
             return Ok(());
         }
         let key = format!("mesh-unpack-{chain}");
-        // What an import that was killed has left is of no use.
+        // Discard the leftovers of an interrupted unpack.
         let remove = RemoveSnapshotRequest { snapshotter: snapshotter.clone(), key: key.clone() };
         match snapshots.remove(self.leased(remove, lease)).await {
             Err(status) if status.code() != Code::NotFound => return Err(self.refused("unpack a layer")(status)),
@@ -197,7 +197,7 @@ impl Containerd {
         let prepared = snapshots.prepare(self.leased(prepare, lease)).await.map_err(self.refused("unpack a layer"))?;
         let apply =
             ApplyRequest { diff: Some(stored(layer)), mounts: prepared.into_inner().mounts, ..ApplyRequest::default() };
-        // A large layer takes its time.
+        // A large layer can exceed the default timeout.
         let request = self.with_lease(self.request_that_waits(apply), lease);
         let applied = DiffClient::new(self.channel()).apply(request).await.map_err(self.refused("unpack a layer"))?;
         let applied = applied.into_inner().applied.map(|applied| applied.digest).unwrap_or_default();
@@ -226,22 +226,22 @@ impl Containerd {
     }
 
     pub(super) async fn lease(&self) -> Result<Lease, RuntimeError> {
-        // containerd ends leases by its own clock, which is the machine's.
+        // containerd expires leases by the host's wall clock.
         let now = Timestamp::try_from(clock::machine()).map_err(std::io::Error::other);
-        let now = now.map_err(RuntimeError::host("tell the time"))?;
+        let now = now.map_err(RuntimeError::host("read the clock"))?;
         let expires = now.saturating_add(LEASE_DURATION).map_err(std::io::Error::other);
-        let expires = expires.map_err(RuntimeError::host("tell the time"))?;
+        let expires = expires.map_err(RuntimeError::host("read the clock"))?;
         let id = format!("mesh-image-{}", now.as_nanosecond());
-        // containerd reads whole seconds.
+        // containerd parses only whole seconds.
         let labels = HashMap::from([("containerd.io/gc.expire".to_owned(), format!("{expires:.0}"))]);
         let request = self.request(CreateRequest { id: id.clone(), labels });
-        LeasesClient::new(self.channel()).create(request).await.map_err(self.refused("make a lease"))?;
+        LeasesClient::new(self.channel()).create(request).await.map_err(self.refused("create a lease"))?;
         Ok(Lease(id))
     }
 
     pub(super) async fn end_lease(&self, lease: Lease) -> Result<(), RuntimeError> {
         let request = self.request(DeleteRequest { id: lease.0, sync: false });
-        LeasesClient::new(self.channel()).delete(request).await.map(|_| ()).map_err(self.refused("end a lease"))
+        LeasesClient::new(self.channel()).delete(request).await.map(|_| ()).map_err(self.refused("delete a lease"))
     }
 
     fn leased<T>(&self, body: T, lease: &Lease) -> Request<T> {
@@ -269,7 +269,8 @@ fn stored(part: &Descriptor) -> Stored {
     }
 }
 
-/// Sends content part by part, and its end; of content that broke off, no end. Stops when nobody listens, who knows why.
+/// Sends content in chunks and commits it. Content whose source failed is not committed. Stops early if the receiver is
+/// gone, which reports its own error.
 async fn send(mut parts: Parts, first: WriteContentRequest, to: mpsc::Sender<WriteContentRequest>) -> io::Result<()> {
     let (mut offset, mut data) = (0, Vec::new());
     loop {
@@ -287,7 +288,7 @@ async fn send(mut parts: Parts, first: WriteContentRequest, to: mpsc::Sender<Wri
         }
         if ended {
             let commit = WriteContentRequest { action: WriteAction::Commit as i32, offset, ..first };
-            // Who does not listen knows why.
+            // If the receiver is gone, it reports its own error.
             let _ = to.send(commit).await;
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! Running processes of containers: started, seen, killed. And what became of them.
+//! containerd tasks, the processes of containers: starting, inspecting, signalling and reaping them.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -19,7 +19,7 @@ use tonic::{Code, Status, transport::Channel};
 use super::{Containerd, Record, time};
 use crate::{ContainerEvent, ContainerId, Exit, Resources, RuntimeError, labels, oci};
 
-/// Where a container's streams go, as containerd is told.
+/// The stdio paths or URIs of a task.
 #[derive(Default)]
 pub(super) struct Wires {
     pub(super) stdin: String,
@@ -27,10 +27,10 @@ pub(super) struct Wires {
     pub(super) stderr: String,
 }
 
-/// The type of a container's bounds.
+/// The type URL of a container's resources.
 const RESOURCES_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/LinuxResources";
 
-/// What the shell reports for a program that could not be started, and so does Kubernetes.
+/// The exit code that Kubernetes reports for a container that failed to start.
 const EXIT_CODE_NOT_STARTED: i32 = 128;
 
 impl Containerd {
@@ -47,9 +47,9 @@ impl Containerd {
         }
     }
 
-    /// The tasks of these records by their ids, and perhaps others. One whose shim does not answer is left out.
+    /// Returns the tasks of these records by ID, and possibly others. A task whose shim does not respond is omitted.
     pub(super) async fn tasks_of(&self, records: Vec<&Record>) -> Result<HashMap<String, Process>, RuntimeError> {
-        // For a list containerd asks every shim of the machine, one after the other.
+        // A full list makes containerd query every shim on the machine in turn.
         const ASKED_SINGLY: usize = 4;
         if records.len() > ASKED_SINGLY {
             return self.all_tasks().await;
@@ -70,7 +70,7 @@ impl Containerd {
         Ok(listed.into_iter().map(by_id).collect())
     }
 
-    /// Makes the process, which waits, and lets it go. Tells apart what is wrong with the container.
+    /// Creates and starts a container's task. Distinguishes faults of the container from runtime errors.
     pub(super) async fn start_task(&self, record: &Record, rootfs: Vec<Mount>) -> Result<(), RuntimeError> {
         let id = &record.id;
         let terminal = record.labels.contains_key(labels::TTY);
@@ -89,7 +89,8 @@ impl Containerd {
                 Err(status) if status.code() != Code::AlreadyExists => return Err(status),
                 _ => {}
             }
-            // Kept while the task is there: a start time without a task means that the task was lost.
+            // Record the start time only while the task exists, so that a start time without a task means that it was
+            // lost.
             let started_at = vec![(labels::STARTED_AT, clock::now().to_string())];
             self.label(id, started_at).await.map_err(|error| Status::unavailable(error.to_string()))?;
             let start = StartRequest { container_id: id.clone(), exec_id: String::new() };
@@ -114,7 +115,7 @@ impl Containerd {
         Err(RuntimeError::Start { message })
     }
 
-    /// Gives a container other bounds, and remembers them.
+    /// Updates a container's resources and labels.
     pub(super) async fn update_container(
         &self,
         id: &ContainerId,
@@ -139,7 +140,7 @@ impl Containerd {
         self.label(id.as_str(), labels).await
     }
 
-    /// Sends a signal to a container's first process, or to all. One that has ended needs none.
+    /// Sends a signal to a container's init process, or to all its processes. An exited container is not an error.
     pub(super) async fn kill(&self, id: &str, signal: i32, all: bool) -> Result<(), RuntimeError> {
         let signal = u32::try_from(signal).unwrap_or_default();
         let request = KillRequest { container_id: id.to_owned(), exec_id: String::new(), signal, all };
@@ -147,14 +148,14 @@ impl Containerd {
         self.unless_gone(id, "signal a container", told).await
     }
 
-    /// Returns when a container's process has ended.
+    /// Waits for a container's process to exit.
     pub(super) async fn wait(&self, id: &str) -> Result<(), RuntimeError> {
         let request = WaitRequest { container_id: id.to_owned(), exec_id: String::new() };
         let told = self.tasks().wait(self.request_that_waits(request)).await;
         self.unless_gone(id, "wait for a container", told).await
     }
 
-    /// What became of a container whose process has ended: kept with its record, and the process's remains removed.
+    /// Stores an exited container's status in its record and deletes the task.
     pub(super) async fn reap(&self, record: &Record, task: Option<&Process>) -> Result<Exit, RuntimeError> {
         if let Some(exit) = labels::exit_from_labels(&record.labels) {
             self.delete_task(&record.id).await?;
@@ -175,8 +176,8 @@ impl Containerd {
         Ok(exit)
     }
 
-    /// What a call about a task told, which is no failure where the task is gone: a shim that ends with its task says so
-    /// in several ways, a closed connection among them.
+    /// Ignores a call's error if the task is gone. A shim that exits with its task reports this in several ways,
+    /// including a closed connection.
     async fn unless_gone<T>(&self, id: &str, call: &'static str, told: Result<T, Status>) -> Result<(), RuntimeError> {
         match told {
             Err(status) if !is_gone(&status) && self.task(id).await?.is_some() => Err(self.refused(call)(status)),
@@ -184,31 +185,32 @@ impl Containerd {
         }
     }
 
-    /// Removes what is left of a process that has ended.
+    /// Deletes the task of an exited process.
     pub(super) async fn delete_task(&self, id: &str) -> Result<(), RuntimeError> {
         let told = self.tasks().delete(self.request(DeleteTaskRequest { container_id: id.to_owned() })).await;
         self.unless_gone(id, "remove a task", told).await
     }
 }
 
-/// It runs, or is about to. A shim that does not answer in time, as on a busy machine, leaves its state unknown: it has not ended.
+/// Returns whether a task is running or about to. `Unknown` means that the shim did not respond in time, as on a busy
+/// host, and does not count as exited.
 pub(super) fn is_alive(task: &Process) -> bool {
     matches!(task.status(), Phase::Created | Phase::Running | Phase::Paused | Phase::Pausing | Phase::Unknown)
 }
 
-/// It was made and waits for its start.
+/// Returns whether a task is created but not started.
 pub(super) fn is_waiting(task: &Process) -> bool {
     task.status() == Phase::Created
 }
 
-/// The container that news are about; what says nothing of its state is none.
+/// Converts a containerd event. Returns `None` for events that do not change a container's state.
 pub(super) fn news(event: prost_types::Any) -> Option<ContainerEvent> {
     let id = match event.type_url.rsplit('/').next()? {
         "containerd.events.TaskStart" => TaskStart::decode(&event.value[..]).ok()?.container_id,
         "containerd.events.TaskOOM" => TaskOom::decode(&event.value[..]).ok()?.container_id,
         "containerd.events.TaskExit" => {
             let exit = TaskExit::decode(&event.value[..]).ok()?;
-            // Others are of commands in it.
+            // Other exits belong to exec processes.
             (exit.id == exit.container_id).then_some(exit.container_id)?
         }
         _ => return None,
@@ -216,14 +218,15 @@ pub(super) fn news(event: prost_types::Any) -> Option<ContainerEvent> {
     Some(ContainerEvent { container: ContainerId::from(id) })
 }
 
-/// Whether a call failed only since what it is about has ended; the shim has no code for that.
+/// Returns whether a call failed only because its target has exited. The shim has no status code for that.
 pub(super) fn is_gone(status: &Status) -> bool {
     let words = ["process already finished", "a stopped container", "process does not exist"];
     status.code() == Code::NotFound || words.iter().any(|word| status.message().contains(word))
 }
 
-/// The low-level runtime's refusals come as unknown errors; containerd's own have codes. A shim that died while it started may leave
-/// its folder behind, and then none starts under this id again: another container has to take its place.
+/// Returns whether a start failure is specific to the container. OCI runtime errors have the code `Unknown`, while
+/// containerd's have specific codes. A shim that died while starting may leave its directory behind, which blocks this
+/// ID, so the container must be replaced.
 fn is_the_containers_fault(status: &Status) -> bool {
     let words = ["OCI runtime", "runc", "exec:", "mount", "file exists"];
     status.code() == Code::Unknown && words.iter().any(|word| status.message().contains(word))
@@ -234,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_container_that_can_never_start_is_given_up() {
+    fn permanent_start_failures_are_the_containers_fault() {
         let check = |status: Status, expect: bool| assert_eq!(is_the_containers_fault(&status), expect, "{status}");
         check(Status::unknown("OCI runtime create failed: exec: \"x\": not found"), true);
         check(Status::unknown("failed to start shim: mkdir /run/containerd/task/mesh/a: file exists"), true);

@@ -1,4 +1,4 @@
-//! Takes away all that we have in containerd, for a machine that is to be no node any more. Main function: [`Containerd::vacate`].
+//! Removes everything that Mesh has in containerd, for a machine that leaves the cluster.
 
 use containerd_client::services::v1::{
     DeleteImageRequest, DeleteNamespaceRequest, DeleteRequest, ListImagesRequest, ListRequest,
@@ -9,20 +9,21 @@ use tonic::Code;
 use super::Containerd;
 use crate::{ContainerRuntime, RuntimeError};
 
-/// What was taken away.
+/// What was removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Vacated {
-    /// Pods, with their containers.
+    /// The number of pods, with their containers.
     pub pods: usize,
-    /// Images.
+    /// The number of images.
     pub images: usize,
 }
 
 impl Containerd {
-    /// Ends all pods of our namespace at once, and removes them, the images and the namespace. What others run stays.
+    /// Kills all pods in this client's namespace and removes them, the images and the namespace. Other namespaces are
+    /// untouched.
     ///
     /// # Errors
-    /// [`RuntimeError`]; asking again is safe.
+    /// Returns the [`RuntimeError`]. It is safe to retry.
     pub async fn vacate(&self) -> Result<Vacated, RuntimeError> {
         let mut vacated = Vacated::default();
         for sandbox in self.sandboxes().await? {
@@ -41,19 +42,19 @@ impl Containerd {
         self.collect_garbage().await?;
         let name = self.shared.config.namespace.clone();
         match NamespacesClient::new(self.channel()).delete(self.request(DeleteNamespaceRequest { name })).await {
-            Err(status) if status.code() != Code::NotFound => Err(self.refused("remove its namespace")(status)),
+            Err(status) if status.code() != Code::NotFound => Err(self.refused("delete the namespace")(status)),
             _ => Ok(vacated),
         }
     }
 
-    /// Layers and content go with the last lease, and the answer comes once they are gone: a namespace must be empty to go, too.
+    /// Deletes all leases and waits for garbage collection, because only an empty namespace can be deleted.
     async fn collect_garbage(&self) -> Result<(), RuntimeError> {
         self.lease().await?;
         let request = self.request(ListRequest { filters: Vec::new() });
         let listed = LeasesClient::new(self.channel()).list(request).await.map_err(self.refused("list leases"))?;
         for lease in listed.into_inner().leases {
             let request = self.request_that_waits(DeleteRequest { id: lease.id, sync: true });
-            LeasesClient::new(self.channel()).delete(request).await.map_err(self.refused("end a lease"))?;
+            LeasesClient::new(self.channel()).delete(request).await.map_err(self.refused("delete a lease"))?;
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Images seen in folders of the host: what is in a pod's volume of the kind `image`.
+//! Mounts an image's contents on the host, for image volumes.
 
 use std::{collections::HashMap, path::Path};
 
@@ -14,10 +14,10 @@ use tonic::Code;
 use super::{Containerd, owned::layers, sandbox::blocking};
 use crate::{RuntimeError, Users, users::hide};
 
-/// Keeps containerd from taking a snapshot that no container has for garbage.
+/// The label that protects a snapshot without a container from garbage collection.
 const ROOT: &str = "containerd.io/gc.root";
 
-/// What a folder of others' files may do.
+/// Mount flags for untrusted image contents.
 const FLAGS: MsFlags = MsFlags::MS_RDONLY.union(MsFlags::MS_NOSUID).union(MsFlags::MS_NODEV).union(MsFlags::MS_NOEXEC);
 
 impl Containerd {
@@ -38,9 +38,9 @@ impl Containerd {
             Ok(made) => made.into_inner().mounts,
             Err(status) if status.code() == Code::AlreadyExists => {
                 let there = snapshots.mounts(self.request(MountsRequest { snapshotter, key })).await;
-                there.map_err(self.refused("find what is in an image"))?.into_inner().mounts
+                there.map_err(self.refused("find an image's snapshot view"))?.into_inner().mounts
             }
-            Err(status) => return Err(self.refused("show what is in an image")(status)),
+            Err(status) => return Err(self.refused("create an image's snapshot view")(status)),
         };
         let Some(users) = users.cloned() else {
             return blocking("mount an image", move || mount_all(&mounts, &folder)).await;
@@ -57,13 +57,13 @@ impl Containerd {
     pub(super) async fn forget_view(&self, key: &str) -> Result<(), RuntimeError> {
         let remove = RemoveSnapshotRequest { snapshotter: self.snapshotter(), key: name(key) };
         match SnapshotsClient::new(self.channel()).remove(self.request(remove)).await {
-            Err(status) if status.code() != Code::NotFound => Err(self.refused("forget what is in an image")(status)),
+            Err(status) if status.code() != Code::NotFound => Err(self.refused("remove an image's snapshot view")(status)),
             _ => Ok(()),
         }
     }
 }
 
-/// Containers' snapshots have the containers' names.
+/// Returns the snapshot key. The prefix avoids collisions with containers' snapshots.
 fn name(key: &str) -> String {
     format!("view/{key}")
 }
@@ -73,7 +73,7 @@ fn mount_all(mounts: &[Mount], folder: &Path) -> std::io::Result<()> {
     for one in mounts {
         if one.r#type == "bind" {
             mount(Some(one.source.as_str()), folder, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?;
-            // The kernel takes no other flags with the first call.
+            // The kernel ignores other flags on the initial bind mount.
             mount(None::<&str>, folder, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REMOUNT | FLAGS, None::<&str>)?;
             continue;
         }

@@ -1,8 +1,8 @@
-//! Cuts a stream of bytes into entries. Main type: [`Assembler`].
+//! Splits a byte stream into log entries.
 
 use super::line::{CONTENT_BYTES_MAX, Entry, Stream};
 
-/// Holds the line that has not ended yet.
+/// Buffers the current incomplete line.
 #[derive(Debug)]
 pub(super) struct Assembler {
     stream: Stream,
@@ -15,7 +15,7 @@ impl Assembler {
         Self { stream, unfinished: Vec::new() }
     }
 
-    /// Takes what was read at `time` and appends the entries that it completes.
+    /// Consumes bytes that were read at `time` and appends the completed entries to `out`.
     pub(super) fn push(&mut self, read: &[u8], time: &str, out: &mut Vec<u8>) {
         for piece in read.split_inclusive(|byte| *byte == b'\n') {
             let (mut rest, ends) = piece.strip_suffix(b"\n").map_or((piece, false), |line| (line, true));
@@ -32,7 +32,7 @@ impl Assembler {
         }
     }
 
-    /// The stream has ended: a line without its newline is a partial one.
+    /// Handles the end of the stream. A final line without a newline becomes a partial entry.
     pub(super) fn finish(&mut self, time: &str, out: &mut Vec<u8>) {
         if !self.unfinished.is_empty() {
             self.flush(true, time, out);
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_whole_however_they_arrive() {
+    fn lines_are_reassembled_across_reads() {
         check(&[b"one\ntwo\n"], &[(false, 3), (false, 3)]);
         check(&[b"on", b"e\n", b"\n", b"tw", b"o"], &[(false, 3), (false, 0), (true, 3)]);
         check(&[], &[]);

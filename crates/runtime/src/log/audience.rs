@@ -1,8 +1,8 @@
-//! Who listens while a container prints: what `kubectl attach` shows. Main type: [`Audience`].
+//! The logger's attach socket, which streams live container output for `kubectl attach`.
 //!
-//! A listener connects to a socket of the logger, is greeted once it is heard of, and gets, for each part of the output: a byte, 1 for standard output or 2
-//! for standard error; its length, four bytes, the highest first; and the part. Since the logger outlives us, a listener
-//! can come back after a restart.
+//! A client connects and receives a greeting once it is registered. Each chunk of output is then sent as a frame: one
+//! byte (1 for stdout, 2 for stderr), a four-byte big-endian length, and the data. The logger outlives Mesh, so a
+//! client can reconnect after a restart.
 
 use std::{
     fs, io,
@@ -21,19 +21,19 @@ use parking_lot::Mutex;
 
 use super::line::Stream;
 
-/// Listeners at once; a further one is refused.
+/// Maximum concurrent clients. Further ones are disconnected.
 const LISTENERS_MAX: usize = 32;
 
-/// A container waits so long for a listener that takes nothing; then it goes on without that one.
+/// How long output blocks on a client that is not reading before the client is dropped.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Bytes before each part.
+/// The length of a frame header.
 pub(crate) const HEAD_BYTES: usize = 5;
 
-/// An empty part of no stream: whoever has it misses nothing that is printed from now on.
+/// An empty frame for no stream. A client that has received it gets all later output.
 const GREETING: [u8; HEAD_BYTES] = [0; HEAD_BYTES];
 
-/// Listeners to one container's output. The socket goes with it.
+/// The clients attached to one container's output. Dropping it removes the socket.
 #[derive(Debug)]
 pub(super) struct Audience {
     path: Option<PathBuf>,
@@ -41,12 +41,12 @@ pub(super) struct Audience {
 }
 
 impl Audience {
-    /// Nobody will ever listen.
+    /// Creates a server that accepts no clients.
     pub(super) fn none() -> Self {
         Self { path: None, listeners: Arc::default() }
     }
 
-    /// Lets people in at `path`, also in the place of an earlier logger.
+    /// Listens at `path`, replacing the socket of an earlier logger.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         if let Some(folder) = path.parent() {
             fs::create_dir_all(folder)?;
@@ -56,7 +56,7 @@ impl Audience {
         fs::set_permissions(path, fs::Permissions::from_mode(0o600))?;
         let listeners: Arc<Mutex<Vec<UnixStream>>> = Arc::default();
         let inside = listeners.clone();
-        // Ends with the process.
+        // This thread runs until the process exits.
         thread::Builder::new().name("audience".into()).spawn(move || {
             for mut listener in door.incoming().flatten() {
                 let mut inside = inside.lock();
@@ -69,7 +69,7 @@ impl Audience {
         Ok(Self { path: Some(path.to_owned()), listeners })
     }
 
-    /// Tells all; who does not take it is let go.
+    /// Sends output to all clients, and drops those that do not accept it.
     pub(super) fn tell(&self, stream: Stream, part: &[u8]) {
         let mut listeners = self.listeners.lock();
         if listeners.is_empty() || part.is_empty() {
@@ -102,14 +102,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn listeners_hear_all_that_is_told_after_they_were_greeted() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn clients_receive_all_output_after_greeting() {
+        let folder = tempfile::tempdir().expect("a directory");
         let path = folder.path().join("deep/door");
         let audience = Audience::open(&path).expect("opens");
         audience.tell(Stream::Stdout, b"missed");
         let mut listener = UnixStream::connect(&path).expect("connects");
         let mut greeting = [1; HEAD_BYTES];
-        listener.read_exact(&mut greeting).expect("is greeted");
+        listener.read_exact(&mut greeting).expect("the greeting arrives");
         assert_eq!(greeting, GREETING);
         audience.tell(Stream::Stderr, b"heard");
         drop(audience);

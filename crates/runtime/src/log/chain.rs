@@ -1,4 +1,4 @@
-//! A log's files as one stream of bytes, from the oldest to the one being written. Main type: [`Chain`]. Blocking.
+//! Reads a log's files as one byte stream, from the oldest rotated file to the current one. All functions block.
 
 use std::{
     collections::VecDeque,
@@ -10,20 +10,20 @@ use std::{
 
 use super::{line::Entry, rotate};
 
-/// Bytes read at once.
+/// Bytes per read.
 const READ_BYTES: usize = 64 * 1024;
 
-/// Files opened before one is there: each try that fails means that the log was rotated meanwhile.
+/// Tries to open the oldest file. Each failure means that the log was rotated meanwhile.
 const OPEN_TRIES: usize = 8;
 
-/// What reading on found.
+/// The result of a read.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Some bytes were appended to the buffer.
     Read,
-    /// All was read; more will come.
+    /// The reader has caught up with the writer.
     CaughtUp,
-    /// All was read, and nobody writes any more.
+    /// Everything was read, and the writer has exited.
     Ended,
 }
 
@@ -36,7 +36,7 @@ pub(super) struct Chain {
 }
 
 impl Chain {
-    /// Starts at the last `tail` lines, or at the oldest byte that is kept.
+    /// Opens a log at its last `tail` lines, or at its oldest retained byte.
     pub(super) fn open(path: &Path, tail: Option<u64>) -> io::Result<Self> {
         let Some(mut wanted) = tail else {
             return Self::start(path, oldest(path)?);
@@ -60,7 +60,7 @@ impl Chain {
         }
     }
 
-    /// Starts a little before the first entry that is not before `since`, or at the oldest byte that is kept.
+    /// Opens a log shortly before the first entry at or after `since`, or at its oldest retained byte.
     pub(super) fn open_since(path: &Path, since: &str) -> io::Result<Self> {
         let mut rotated = rotate::rotated(path)?;
         let mut chain = Self::start(path, File::open(path)?)?;
@@ -86,9 +86,10 @@ impl Chain {
         Ok(Self { path: path.to_owned(), file, identity })
     }
 
-    /// Reads on, from file to file.
+    /// Reads more data, moving on to the next file when needed.
     pub(super) fn step(&mut self, buffer: &mut Vec<u8>) -> io::Result<Step> {
-        // In this order: what is written before a file is put aside, or before its writer ends, is not missed.
+        // Check the lock and the file identity before reading, so that data written just before a rotation or exit is
+        // not missed.
         let written = self.is_written();
         let current = fs::metadata(&self.path).ok().map(|found| identity(&found));
         if self.read(buffer)? > 0 {
@@ -104,7 +105,7 @@ impl Chain {
         }
     }
 
-    /// Whether a logger holds this file; it gives up a full one only after it has the next.
+    /// Returns whether a logger holds this file's lock. It releases a full file only after locking the next.
     fn is_written(&self) -> bool {
         if self.file.try_lock_shared().is_err() {
             return true;
@@ -117,7 +118,7 @@ impl Chain {
         Ok((&mut self.file).take(READ_BYTES as u64).read_to_end(buffer)? as u64)
     }
 
-    /// The file after this one. If this one is gone already, all that are left are newer.
+    /// Opens the next file. If this one has been removed, all remaining files are newer.
     fn successor(&self) -> io::Result<File> {
         let rotated = rotate::rotated(&self.path)?;
         let is_this = |number: &u64| {
@@ -135,7 +136,8 @@ impl Chain {
     }
 }
 
-/// Where the first entry after a position starts, and whether it is before a time; `None` where there is none near.
+/// Returns the offset of the first entry after `from` and whether it is older than `time`. Returns `None` if there is
+/// no entry nearby.
 fn is_before(file: &mut File, from: u64, time: &str) -> io::Result<Option<(u64, bool)>> {
     let mut bytes = Vec::new();
     file.seek(SeekFrom::Start(from))?;
@@ -166,7 +168,8 @@ fn identity(metadata: &fs::Metadata) -> (u64, u64) {
     (metadata.dev(), metadata.ino())
 }
 
-/// Where the last `wanted` lines start; or how many there are, if fewer. A line ends with an entry that is not partial.
+/// Returns the offset of the last `count` lines, or `Err` with the number of lines if there are fewer. A line ends with
+/// a non-partial entry.
 fn last_lines(file: &mut File, wanted: u64) -> io::Result<Result<u64, u64>> {
     let mut ends: VecDeque<u64> = VecDeque::new();
     let (mut offset, mut lines, mut unfinished) = (0, 0, false);
@@ -195,7 +198,7 @@ fn last_lines(file: &mut File, wanted: u64) -> io::Result<Result<u64, u64>> {
     if wanted == 0 {
         return Ok(Ok(offset));
     }
-    // A last line that has not ended counts too.
+    // An incomplete last line counts too.
     let kept = usize::try_from(wanted - u64::from(unfinished)).unwrap_or(usize::MAX);
     let before = ends.len().saturating_sub(kept);
     Ok(Ok(if before == 0 { 0 } else { ends[before - 1] }))
@@ -217,8 +220,8 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_read_from_a_time_on() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn reads_from_a_given_time() {
+        let folder = tempfile::tempdir().expect("a directory");
         let path = folder.path().join("0.log");
         // 10,000 lines in each of two files.
         let lines = |from: u32| (from..from + 10_000).map(|at| format!("{at:06} stdout F x\n")).collect::<String>();
@@ -230,13 +233,13 @@ mod tests {
             let mut chain = Chain::open_since(&path, &format!("{since:06}")).expect("opens");
             let mut read = Vec::new();
             chain.file.read_to_end(&mut read).expect("reads");
-            let first: u32 = String::from_utf8_lossy(&read[..6]).parse().expect("a line's start");
+            let first: u32 = String::from_utf8_lossy(&read[..6]).parse().expect("the start of a line");
             assert!(first <= since && since.min(19_999) - first <= read_max, "{since}: from {first}");
         }
     }
 
     #[test]
-    fn the_last_lines_are_found() {
+    fn finds_the_last_lines() {
         let lines = [("a", false), ("b", true), ("c", false), ("d", false)];
         check(&lines, 0, Ok(""));
         check(&lines, 1, Ok("t stdout F d\n"));

@@ -1,14 +1,14 @@
-//! One line of a log file: `<time> <stream> <tag> <content>`. Main type: [`Entry`].
+//! The CRI log entry format: `<time> <stream> <tag> <content>`.
 
 use jiff::Timestamp;
 
-/// The longest content of one entry, in bytes; a longer line of a container becomes several. The CRI's own limit.
+/// Maximum content bytes per entry, as in the CRI. Longer lines are split into several entries.
 pub(super) const CONTENT_BYTES_MAX: usize = 16 * 1024;
 
-/// The longest entry: its content, and room for time, stream and tag.
+/// Maximum entry length: the content plus the time, stream and tag.
 pub(super) const ENTRY_BYTES_MAX: usize = CONTENT_BYTES_MAX + 64;
 
-/// Where a container wrote to.
+/// A container's output stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stream {
     /// Standard output.
@@ -18,7 +18,7 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// Its name in log files.
+    /// Returns the name used in log files.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -31,18 +31,18 @@ impl Stream {
 /// One entry of a log file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry<'a> {
-    /// When it was read from the container: RFC 3339, UTC, nine digits; sorts as text.
+    /// When the output was read, in RFC 3339 UTC with nine fractional digits. It sorts as text.
     pub time: &'a str,
-    /// Where it was written to.
+    /// The stream that it was written to.
     pub stream: Stream,
-    /// The container's line goes on in the next entry of this stream.
+    /// Whether the line continues in this stream's next entry.
     pub partial: bool,
-    /// What was written, without the newline.
+    /// The output, without the newline.
     pub content: &'a [u8],
 }
 
 impl<'a> Entry<'a> {
-    /// Reads an entry from a line without its newline. `None` if it is none, as after a torn write.
+    /// Parses a line without its newline. Returns `None` if it is malformed, as after a torn write.
     #[must_use]
     pub fn parse(line: &'a [u8]) -> Option<Self> {
         let mut fields = line.splitn(4, |byte| *byte == b' ');
@@ -71,7 +71,7 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// A time as entries have it.
+/// Formats a timestamp for an entry.
 pub(super) fn format_time(time: Timestamp) -> String {
     format!("{time:.9}")
 }
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_read_as_they_were_written() {
+    fn entries_round_trip() {
         check("2026-01-02T03:04:05.000000006Z stdout F hello  world", Some((false, "hello  world")));
         check("2026-01-02T03:04:05.000000006Z stderr P ", Some((true, "")));
         check("2026-01-02T03:04:05.000000006Z stdout X a", None);

@@ -1,9 +1,9 @@
-//! The process that writes a container's output to its log file. Main item: [`logger_main`].
+//! The logger process, which writes a container's output to its log file.
 //!
-//! containerd starts it for each container (`binary://`, see
-//! <https://github.com/containerd/containerd/blob/main/docs/content-flow.md> and its logging package): the container's
-//! output is on descriptors 3 and 4; writing to 5 tells that we are ready. It ends when both have ended, whatever
-//! happens to the process that started the container. A disk that takes nothing costs lines, never blocks a container.
+//! containerd starts one for each container (`binary://`; see
+//! <https://github.com/containerd/containerd/blob/main/docs/content-flow.md> and its logging package). The output
+//! arrives on file descriptors 3 and 4, and writing to 5 signals readiness. The logger exits when both streams end,
+//! independently of the process that started the container. A full disk loses lines but never blocks the container.
 
 use std::{
     fs::{File, OpenOptions},
@@ -24,73 +24,74 @@ use super::{
     rotate::RotatingFile,
 };
 
-/// Bytes read from a container at once: what a pipe holds by default.
+/// Bytes per read, the default capacity of a pipe.
 const READ_BYTES: usize = 64 * 1024;
 
-/// Descriptors that containerd hands over.
+/// The file descriptors that containerd passes.
 const STDOUT: &str = "/proc/self/fd/3";
 const STDERR: &str = "/proc/self/fd/4";
 const READY: &str = "/proc/self/fd/5";
 
-/// The default size at which a file is put aside: the kubelet's `containerLogMaxSize`.
+/// The default rotation size, the kubelet's `containerLogMaxSize`.
 const FILE_BYTES_MAX: u64 = 10 * 1024 * 1024;
 
 /// The default number of files kept: the kubelet's `containerLogMaxFiles`.
 const FILES_MAX: usize = 5;
 
-/// The word that containerd calls it by.
+/// The logger's subcommand name.
 pub(crate) const WORD: &str = "logger";
 
-/// What a logger is told, as one argument.
+/// The logger's configuration, passed as one JSON argument.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct LoggerConfig {
     /// The file to write.
     pub path: PathBuf,
-    /// Bytes at which it is put aside.
+    /// The file size in bytes at which the log is rotated.
     pub bytes_max: u64,
-    /// Files kept, with the one being written.
+    /// Files to keep, including the current one.
     pub files_max: usize,
-    /// A socket where others may listen while the container prints.
+    /// The socket for attach clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audience: Option<PathBuf>,
-    /// FIFOs with the container's output and errors, instead of containerd's descriptors.
+    /// FIFOs for stdout and stderr, used instead of containerd's descriptors.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub input: Option<[PathBuf; 2]>,
-    /// Root of the container's own users: it may open its output by name (`/dev/stdout`) only where that is its own.
+    /// The host ID of root in the container's user namespace. The container can open `/dev/stdout` only if it owns the
+    /// pipe.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<u32>,
 }
 
 impl LoggerConfig {
-    /// The usual limits: 10 MiB, five files.
+    /// Creates a configuration with the default limits of 10 MiB and five files.
     #[must_use]
     pub fn new(path: PathBuf) -> Self {
         Self { path, bytes_max: FILE_BYTES_MAX, files_max: FILES_MAX, audience: None, input: None, owner: None }
     }
 
-    /// The URI that makes containerd run `<program> logger <this>`.
+    /// Returns the URI that makes containerd run `<program> logger <config>`.
     ///
-    /// There is one pair only in the query, since containerd passes several in any order.
+    /// The query has a single pair, because containerd passes several in arbitrary order.
     #[must_use]
     pub(crate) fn uri(&self, program: &Path) -> String {
-        let config = serde_json::to_string(self).expect("paths of logs are text");
+        let config = serde_json::to_string(self).expect("log paths are valid UTF-8");
         format!("binary://{}?{WORD}={}", percent_encode(&program.to_string_lossy(), b"/"), percent_encode(&config, b""))
     }
 }
 
-/// Why there is no logger, or no longer.
+/// The reason why a logger failed.
 #[derive(Debug, thiserror::Error)]
 pub enum LoggerError {
     /// The argument is not a [`LoggerConfig`].
-    #[error("the logger's argument is not its configuration; containerd passes it, it is not for people")]
+    #[error("invalid logger configuration; this command is internal and is started by containerd")]
     Config(#[source] serde_json::Error),
     /// A log file or one of containerd's descriptors cannot be used.
     #[error("cannot use {path}")]
     Open {
-        /// Which.
+        /// The path.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
@@ -99,7 +100,7 @@ pub enum LoggerError {
 /// Runs a logger until the container's output ends. `config` is the argument after `logger`.
 ///
 /// # Errors
-/// When it cannot start; then the container does not start either.
+/// Fails if the logger cannot start, in which case the container does not start either.
 pub(crate) fn logger_main(config: &str) -> Result<(), LoggerError> {
     let config: LoggerConfig = serde_json::from_str(config).map_err(LoggerError::Config)?;
     outlive_signals();
@@ -116,7 +117,7 @@ pub(crate) fn logger_main(config: &str) -> Result<(), LoggerError> {
         .map_err(|source| LoggerError::Open { path: config.path, source })?;
     if let Some(owner) = config.owner {
         for path in [&stdout, &stderr] {
-            // With a terminal there is one only.
+            // With a terminal there is only one stream.
             let _ = chown(path, Some(owner), Some(owner));
         }
     }
@@ -125,7 +126,7 @@ pub(crate) fn logger_main(config: &str) -> Result<(), LoggerError> {
         ready.map_err(|source| LoggerError::Open { path: READY.into(), source })?;
     }
     let file = Mutex::new(file);
-    // Opening a FIFO waits for its writer.
+    // Opening a FIFO blocks until it has a writer.
     let log = |path: &Path, stream| {
         copy((open(path, OpenOptions::new().read(true))?, stream), &file, &audience);
         Ok(())
@@ -137,10 +138,11 @@ pub(crate) fn logger_main(config: &str) -> Result<(), LoggerError> {
     })
 }
 
-/// containerd ends a logger with SIGTERM when it has closed the pipes; what is left in them is still to be written.
+/// Blocks termination signals. containerd sends SIGTERM after closing the pipes, but their remaining data must still be
+/// written.
 fn outlive_signals() {
     let signals: SigSet = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP].into_iter().collect();
-    // Fails for an invalid argument only.
+    // This fails only for an invalid argument.
     let _ = signals.thread_block();
 }
 
@@ -162,7 +164,7 @@ fn copy((mut from, stream): (File, Stream), file: &Mutex<RotatingFile>, audience
         }
         audience.tell(stream, &buffer[..read]);
         if !entries.is_empty() {
-            // Nobody could be told but the disk that is full.
+            // There is nowhere to report the error, because the log itself is what failed.
             let _ = file.lock().write(&entries, now);
             entries.clear();
         }
@@ -172,7 +174,7 @@ fn copy((mut from, stream): (File, Stream), file: &Mutex<RotatingFile>, audience
     }
 }
 
-/// Leaves letters, digits and `keep` as they are.
+/// Percent-encodes everything except letters, digits, `-_.` and `keep`.
 fn percent_encode(text: &str, keep: &[u8]) -> String {
     let encode = |byte: u8| {
         if byte.is_ascii_alphanumeric() || b"-_.".contains(&byte) || keep.contains(&byte) {
@@ -189,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_uri_carries_the_configuration_in_one_pair() {
+    fn uri_has_a_single_query_pair() {
         let config = LoggerConfig { bytes_max: 5, files_max: 2, ..LoggerConfig::new("/var/log/a b/0.log".into()) };
         assert_eq!(
             config.uri(Path::new("/opt/my mesh")),
@@ -198,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_argument_is_refused() {
+    fn rejects_invalid_argument() {
         for wrong in ["", "{}", r#"{"path":"/x","bytesMax":1,"filesMax":1,"more":1}"#] {
             assert!(matches!(logger_main(wrong), Err(LoggerError::Config(_))), "{wrong}");
         }

@@ -1,4 +1,4 @@
-//! Reads a container's log as `kubectl logs` shows it. Main type: [`LogReader`].
+//! Reads a container's log for `kubectl logs`.
 
 use std::{io, path::Path, time::Duration};
 
@@ -12,44 +12,44 @@ use super::{
     line::{self, ENTRY_BYTES_MAX, Entry, Stream},
 };
 
-/// A follower looks by itself so often. Repairs the one case without an event: a logger killed between its last write
-/// and a reader's look at its lock.
+/// The polling interval when following. It covers the one case without an event: a logger that is killed between its
+/// last write and the reader's lock check.
 const RESYNC_PERIOD: Duration = Duration::from_secs(10);
 
-/// What to read.
+/// Options for reading a log.
 #[derive(Clone, Debug, Default)]
 pub struct ReadOptions {
     /// Wait for more until the container's output ends.
     pub follow: bool,
-    /// Start with so many of the last lines.
+    /// Start with this many of the last lines.
     pub tail: Option<u64>,
-    /// Leave out what is older.
+    /// Skip entries older than this.
     pub since: Option<Timestamp>,
-    /// Put its time before each line.
+    /// Prefix each line with its timestamp.
     pub timestamps: bool,
-    /// Give entries as they lie in the file.
+    /// Return the raw entries from the file.
     pub entries: bool,
-    /// End after so many bytes.
+    /// Stop after this many bytes.
     pub limit_bytes: Option<u64>,
-    /// Only this stream.
+    /// Return only this stream.
     pub stream: Option<Stream>,
 }
 
-/// Why a log cannot be read.
+/// The reason why a log cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// There is none: the container has not started, or its log was removed.
+    /// The log does not exist, because the container has not started or the log was removed.
     #[error("there is no log at {0}")]
     Missing(String),
-    /// The disk does not give it.
+    /// An I/O error occurred.
     #[error("the log cannot be read")]
     Io(#[source] io::Error),
 }
 
-/// Reads one log, across its files, and follows it if asked to.
+/// Reads a log across its rotated files, and optionally follows it.
 ///
-/// A logger ends when what is left of its container's process is removed, which
-/// [`crate::ContainerRuntime::containers`] does when it finds it ended: a follower ends after that.
+/// A logger exits when its container's task is deleted, which [`crate::ContainerRuntime::containers`] does when it
+/// finds the container exited. A following reader ends after that.
 #[derive(Debug)]
 pub struct LogReader {
     position: Option<Position>,
@@ -57,17 +57,17 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    /// Opens the log at `path`, the file that is written to.
+    /// Opens the log whose current file is `path`.
     ///
     /// # Errors
-    /// [`LogError::Missing`] where there is none.
+    /// Returns [`LogError::Missing`] if it does not exist.
     pub async fn open(path: &Path, options: ReadOptions, watcher: &LogWatcher) -> Result<Self, LogError> {
         let name = path.display().to_string();
         let refuse = |error: io::Error| match error.kind() {
             io::ErrorKind::NotFound => LogError::Missing(name),
             _ => LogError::Io(error),
         };
-        // Watched before it is read, so that no change falls in between.
+        // Start watching before reading, so that no change is missed.
         let watched = options.follow.then(|| watcher.watch(path.parent().unwrap_or(Path::new("/"))));
         let (path, tail, since) = (path.to_owned(), options.tail, options.since.map(line::format_time));
         let opened = blocking(move || match (tail, since) {
@@ -82,11 +82,11 @@ impl LogReader {
         Ok(Self { position: Some(Position::new(chain, &options)), changed })
     }
 
-    /// The next lines, some 64 KiB at most. `None` when the log ends: all is read, or when following, when the
+    /// Returns the next lines, up to about 64 KiB. Returns `None` at the end of the log or, when following, once the
     /// container's output has ended.
     ///
     /// # Errors
-    /// When the disk fails; the reader is of no use then.
+    /// Fails on an I/O error, after which the reader is unusable.
     pub async fn next(&mut self) -> Result<Option<Bytes>, LogError> {
         loop {
             if let Some(changed) = &mut self.changed {
@@ -108,21 +108,21 @@ impl LogReader {
     }
 }
 
-/// Where a reader is, and what it leaves out.
+/// A reader's position and filters.
 #[derive(Debug)]
 struct Position {
     chain: Chain,
-    /// Read, but not a whole entry yet.
+    /// Bytes of an incomplete entry.
     unparsed: Vec<u8>,
-    /// The next entry starts a line.
+    /// Whether the next entry starts a line.
     at_line_start: bool,
     since: Option<String>,
     timestamps: bool,
     entries: bool,
     stream: Option<Stream>,
-    /// Bytes to show yet.
+    /// Remaining bytes to return.
     left: u64,
-    /// Lines to read yet: what is printed meanwhile is none of the last that were asked for.
+    /// Remaining lines to return. Lines written after the log was opened are not part of the requested tail.
     lines: u64,
 }
 
@@ -161,7 +161,7 @@ impl Position {
             }
             rest = &rest[end + 1..];
         }
-        // More than an entry can have without an end is damage.
+        // Data longer than an entry without a newline is corrupt, so discard it.
         self.unparsed = if rest.len() > ENTRY_BYTES_MAX { Vec::new() } else { rest.to_vec() };
         output.truncate(usize::try_from(self.left).unwrap_or(usize::MAX));
         self.left -= output.len() as u64;
@@ -172,7 +172,7 @@ impl Position {
         if self.stream.is_some_and(|stream| stream != entry.stream) {
             return;
         }
-        // The rest of a line that began too early has no time of its own.
+        // Track line starts even for skipped entries, so that the rest of a skipped line gets no timestamp.
         let at_line_start = std::mem::replace(&mut self.at_line_start, !entry.partial);
         if self.since.as_deref().is_some_and(|since| entry.time < since) {
             return;
@@ -201,14 +201,14 @@ mod tests {
 
     use super::*;
 
-    /// A second's entry.
+    /// Builds an entry at the given second.
     fn entry(second: u8, rest: &str) -> String {
         format!("2026-01-01T00:00:{second:02}.000000000Z {rest}\n")
     }
 
-    /// What is read of a log to which more is written once it was opened.
+    /// Reads a log to which `meanwhile` is appended after it is opened.
     async fn read(options: ReadOptions, log: &[String], meanwhile: &str) -> String {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a directory");
         let path = folder.path().join("0.log");
         let mut file = File::create(&path).expect("a file");
         file.write_all(log.concat().as_bytes()).expect("writes");
@@ -223,22 +223,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_last_lines_are_those_that_there_were() {
+    async fn tail_excludes_later_lines() {
         let log = [entry(1, "stdout F a"), entry(2, "stdout F b"), entry(3, "stderr P c")];
         let last = |tail| ReadOptions { tail: Some(tail), ..ReadOptions::default() };
         let more = entry(4, "stderr F d") + &entry(5, "stdout F e");
         assert_eq!(read(last(0), &log, &more).await, "");
         assert_eq!(read(last(1), &log[..2], &more).await, "b\n");
-        assert_eq!(read(last(2), &log, &more).await, "b\ncd\n", "a line that had begun is read to its end");
+        assert_eq!(read(last(2), &log, &more).await, "b\ncd\n", "a started line is read to its end");
         assert_eq!(read(last(9), &log[..2], "").await, "a\nb\n");
     }
 
     #[tokio::test]
-    async fn times_bytes_and_streams_leave_out_the_rest() {
+    async fn filters_by_time_bytes_and_stream() {
         let log = [entry(1, "stdout P a"), entry(2, "stdout F b"), entry(3, "stderr F c"), entry(4, "stdout F d")];
         let all = ReadOptions::default;
         let since = |second: i64| Timestamp::from_second(1_767_225_600 + second).ok();
-        assert_eq!(read(ReadOptions { since: since(3), ..all() }, &log, "").await, "c\nd\n", "its own second counts");
+        assert_eq!(read(ReadOptions { since: since(3), ..all() }, &log, "").await, "c\nd\n", "`since` is inclusive");
         let cut = ReadOptions { since: since(2), timestamps: true, limit_bytes: Some(33), ..all() };
         assert_eq!(read(cut, &log, "").await, "b\n2026-01-01T00:00:03.000000000Z ");
         let errors = ReadOptions { stream: Some(Stream::Stderr), ..all() };

@@ -1,11 +1,11 @@
-//! A log file that is put aside when it is full. Main type: [`RotatingFile`].
+//! A log file with size-based rotation.
 //!
-//! `0.log` is written to; `0.log.1`, `0.log.2` and so on were full, the highest number last. Numbers only rise, so that a
-//! reader never meets another file under a name it has seen. Who writes holds a lock on `0.log`: a reader that finds it
-//! free knows that nothing more will come.
+//! `0.log` is the current file. `0.log.1`, `0.log.2` and so on are rotated files, with the highest number the newest.
+//! Numbers only increase, so a name never refers to a different file. The writer holds a lock on `0.log`, so a reader
+//! that finds it unlocked knows that the log is complete.
 //!
-//! Collectors know a log by the name `0.log` alone and look at it every few seconds: a file that comes and goes between two looks is lost
-//! to them. So a full file is written to for a while yet, as under a kubelet, but not without a bound.
+//! Log collectors poll only `0.log` every few seconds, and lose a file that is rotated away between two polls. So, as
+//! with upstream's kubelet, a full file keeps being written for a bounded time.
 
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
@@ -20,41 +20,41 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::line::{Entry, Stream};
 
-/// How long a full file keeps its name: the kubelet's `containerLogMonitorInterval`.
+/// How long a full file keeps its name. The kubelet's `containerLogMonitorInterval`.
 const GRACE: SignedDuration = SignedDuration::from_secs(10);
 
-/// By how much it may grow meanwhile: searches read a file as a whole.
+/// How much a full file may grow meanwhile. It is bounded because searches read whole files.
 const EXCESS_BYTES_MAX: u64 = 16 << 20;
 
-/// How often and how long a writer tries: an earlier one that has lost its container ends within milliseconds.
+/// The interval and number of tries for taking the lock. A previous logger exits within milliseconds of its container.
 const LOCK_PERIOD: Duration = Duration::from_millis(20);
 const LOCK_TRIES: usize = 100;
 
-/// What containers print is for this host's administrators.
+/// Container output is readable only by the host's administrators.
 const FILE_MODE: u32 = 0o640;
 
-/// Writes entries and puts full files aside.
+/// Writes entries and rotates full files.
 #[derive(Debug)]
 pub(super) struct RotatingFile {
     path: PathBuf,
     /// A file is full at this size.
     bytes_max: u64,
-    /// Files kept, with the one being written.
+    /// Files to keep, including the current one.
     files_max: usize,
     file: File,
     size: u64,
-    /// Bytes of the files put aside, as they were last counted.
+    /// The total size of the rotated files when last counted.
     aside: u64,
-    /// Since when the file is full.
+    /// When the file became full.
     full: Option<Timestamp>,
-    /// Whether output and errors are within a line: Fluent Bit does not join the parts of one across files.
+    /// Whether stdout and stderr are in the middle of a line. Fluent Bit does not join partial lines across files.
     within_line: [bool; 2],
-    /// The last write stopped within an entry, as a full disk does it.
+    /// Whether the last write stopped in the middle of an entry, as on a full disk.
     torn: bool,
 }
 
 impl RotatingFile {
-    /// Opens the file, with its folders, and locks it. Another process that writes to it has a moment to end.
+    /// Opens and locks the file, creating its directories. Waits briefly for a previous writer to exit.
     pub(super) fn open(path: PathBuf, bytes_max: u64, files_max: usize) -> io::Result<Self> {
         if let Some(folder) = path.parent() {
             fs::create_dir_all(folder)?;
@@ -66,7 +66,8 @@ impl RotatingFile {
         Ok(Self { path, bytes_max, files_max, file, size, aside, full: None, within_line: [false; 2], torn: false })
     }
 
-    /// Appends whole entries of one stream. After an error they may be lost in part; the next write starts on a line of its own.
+    /// Appends complete entries of one stream. After an error some may be lost, and the next write starts on a new
+    /// line.
     pub(super) fn write(&mut self, entries: &[u8], now: Timestamp) -> io::Result<()> {
         let more = entries.len() as u64;
         if self.is_due(more, now) {
@@ -88,20 +89,20 @@ impl RotatingFile {
         written
     }
 
-    /// Bytes of all files.
+    /// Returns the size limit for all files together.
     fn total_max(&self) -> u64 {
         self.bytes_max.saturating_mul(self.files_max as u64)
     }
 
-    /// Whether the file is to be put aside before it gets so many bytes more.
+    /// Returns whether to rotate before writing `more` bytes.
     fn is_due(&self, more: u64, now: Timestamp) -> bool {
-        // The file that was put aside last always stays, so two have to fit.
+        // The latest rotated file is always kept, so two files must fit in the total.
         let size_max = (self.total_max() / 2).clamp(self.bytes_max, self.bytes_max.saturating_add(EXCESS_BYTES_MAX));
         let has_waited = self.full.is_some_and(|since| now.duration_since(since) >= GRACE);
         has_waited && self.within_line == [false; 2] || self.size > 0 && self.size + more > size_max
     }
 
-    /// Makes the next file before it gives up the full one, so that at every moment one of them is locked.
+    /// Rotates the file. The next one is locked before the full one is released, so one is always locked.
     fn rotate(&mut self) -> io::Result<()> {
         let next = suffixed(&self.path, "next");
         let file = OpenOptions::new().create(true).truncate(true).write(true).read(true).mode(FILE_MODE).open(&next)?;
@@ -113,7 +114,8 @@ impl RotatingFile {
         self.prune(0)
     }
 
-    /// Removes the oldest files while there are too many, or no room for one of this size. The newest stays: somebody may be reading on.
+    /// Removes the oldest files while there are too many or `size` more bytes do not fit. The newest is kept, because a
+    /// reader may still be using it.
     fn prune(&mut self, size: u64) -> io::Result<()> {
         let all = sizes(&self.path)?;
         self.aside = all.iter().map(|(_, bytes)| bytes).sum();
@@ -130,12 +132,12 @@ impl RotatingFile {
 
 impl Drop for RotatingFile {
     fn drop(&mut self) {
-        // A close is announced before it frees the lock; readers that it wakes must find the lock free already.
+        // The close event is sent before the lock is released. Unlock first, so that woken readers find it free.
         let _ = self.file.unlock();
     }
 }
 
-/// The numbers of the files put aside, rising.
+/// Returns the numbers of the rotated files in ascending order.
 pub(super) fn rotated(path: &Path) -> io::Result<Vec<u64>> {
     let Some((folder, name)) = path.parent().zip(path.file_name().and_then(|name| name.to_str())) else {
         return Ok(Vec::new());
@@ -151,12 +153,12 @@ pub(super) fn rotated(path: &Path) -> io::Result<Vec<u64>> {
     Ok(found)
 }
 
-/// The name of a file put aside.
+/// Returns the path of a rotated file.
 pub(super) fn numbered(path: &Path, number: u64) -> PathBuf {
     suffixed(path, &number.to_string())
 }
 
-/// The files put aside, by number and bytes. One that went meanwhile has none.
+/// Returns the number and size of each rotated file. One that was removed meanwhile has size 0.
 fn sizes(path: &Path) -> io::Result<Vec<(u64, u64)>> {
     let size = |number| (number, fs::metadata(numbered(path, number)).map_or(0, |file| file.len()));
     Ok(rotated(path)?.into_iter().map(size).collect())
@@ -170,7 +172,7 @@ fn lock(file: &File) -> io::Result<()> {
             Err(TryLockError::Error(error)) => return Err(error),
         }
     }
-    Err(io::Error::other("another container writes to this log; give each attempt its own"))
+    Err(io::Error::other("another container is writing to this log; each attempt needs its own file"))
 }
 
 fn suffixed(path: &Path, suffix: &str) -> PathBuf {
@@ -184,9 +186,10 @@ fn suffixed(path: &Path, suffix: &str) -> PathBuf {
 mod tests {
     use super::*;
 
-    /// Writes entries of 16 bytes, each at its second and partial or not, to files of two; expects how many each has, the oldest first.
+    /// Writes 16-byte entries, each given by its second and tag, with a rotation size of two entries. `expect` is the
+    /// number of entries in each file, oldest first.
     fn check(files_max: usize, writes: &[(i64, char)], expect: &[u64]) {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a directory");
         let path = folder.path().join("pod/0.log");
         let mut file = RotatingFile::open(path.clone(), 32, files_max).expect("opens");
         for (second, tag) in writes {
@@ -198,20 +201,20 @@ mod tests {
     }
 
     #[test]
-    fn full_files_are_put_aside_and_the_oldest_removed() {
+    fn rotates_full_files_and_removes_oldest() {
         let slowly = |count: i64| (0..count).map(|at| (at * 10, 'F')).collect::<Vec<_>>();
         check(3, &slowly(3), &[2, 1]);
         check(3, &slowly(9), &[2, 2, 1]);
     }
 
     #[test]
-    fn a_full_file_waits_for_collectors_and_for_the_end_of_a_line() {
+    fn rotation_waits_for_collectors_and_line_end() {
         check(6, &[(0, 'F'), (0, 'F'), (9, 'F'), (10, 'F')], &[3, 1]);
         check(6, &[(0, 'F'), (0, 'P'), (20, 'P'), (20, 'F'), (20, 'F')], &[4, 1]);
     }
 
     #[test]
-    fn a_flood_takes_no_more_room_than_all_files_may() {
+    fn flood_stays_within_total_limit() {
         for tag in ['F', 'P'] {
             check(6, &[(0, tag); 12], &[6, 6]);
             check(6, &[(0, tag); 14], &[6, 2]);
@@ -219,8 +222,8 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_locked_while_it_is_written() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn file_is_locked_while_written() {
+        let folder = tempfile::tempdir().expect("a directory");
         let path = folder.path().join("0.log");
         let mut file = RotatingFile::open(path.clone(), 4, 5).expect("opens");
         let locked = || File::open(&path).expect("opens").try_lock_shared().is_err();
@@ -228,7 +231,7 @@ mod tests {
         file.write(b"aaaaaaaaa\n", Timestamp::UNIX_EPOCH).expect("writes");
         file.write(b"bbb\n", Timestamp::UNIX_EPOCH).expect("writes");
         assert_eq!(rotated(&path).expect("lists"), [1]);
-        assert!(locked(), "also after a rotation");
+        assert!(locked(), "the lock is held after a rotation");
         drop(file);
         assert!(!locked());
     }

@@ -1,4 +1,4 @@
-//! Tells when files in a folder change. One inotify instance for all of a process: hosts allow few. Main type: [`LogWatcher`].
+//! Watches directories for file changes. A process shares one inotify instance, because hosts allow only a few.
 
 use std::{
     collections::HashMap,
@@ -12,10 +12,10 @@ use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify, WatchDescriptor};
 use parking_lot::Mutex;
 use tokio::{io::unix::AsyncFd, sync::watch, task::AbortHandle};
 
-/// Folders watched at once: as many logs followed as one node serves; the kernel's own limit is 8,192 at least.
+/// Maximum watched directories, which bounds the logs that a node follows. The kernel's limit is at least 8,192.
 const FOLDERS_MAX: usize = 4096;
 
-/// A handle; clones share the instance, which goes with the last of them.
+/// A handle to the inotify instance, which is closed when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct LogWatcher {
     shared: Arc<Shared>,
@@ -46,10 +46,10 @@ impl AsRawFd for Source {
 type Folders = HashMap<PathBuf, (WatchDescriptor, watch::Sender<()>)>;
 
 impl LogWatcher {
-    /// Starts watching; needs a tokio runtime.
+    /// Creates a watcher. Requires a Tokio runtime.
     ///
     /// # Errors
-    /// When the host allows no further inotify instance (`fs.inotify.max_user_instances`).
+    /// Fails if the host allows no more inotify instances (`fs.inotify.max_user_instances`).
     #[expect(deprecated, reason = "the replacement is unsafe, which is forbidden here; a Source owns its descriptor")]
     pub fn new() -> io::Result<Self> {
         let source = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC)?;
@@ -59,17 +59,17 @@ impl LogWatcher {
         Ok(Self { shared: Arc::new(Shared { source, folders, reader }) })
     }
 
-    /// Marked as changed whenever a file in the folder was written to, made, renamed or closed.
+    /// Returns a receiver that is notified when a file in the directory is written, created, renamed or closed.
     ///
     /// # Errors
-    /// When the folder is not there, or too many are watched.
+    /// Fails if the directory does not exist or too many are watched.
     pub fn watch(&self, folder: &Path) -> io::Result<watch::Receiver<()>> {
         let mut folders = self.shared.folders.lock();
         let inotify = &self.shared.source.get_ref().0;
         folders.retain(|_, (descriptor, sender)| {
             let used = sender.receiver_count() > 0;
             if !used {
-                // Fails for a folder that was removed, whose watch went with it.
+                // This fails if the directory was removed, which also removed its watch.
                 let _ = inotify.rm_watch(*descriptor);
             }
             used
@@ -78,7 +78,7 @@ impl LogWatcher {
             return Ok(sender.subscribe());
         }
         if folders.len() >= FOLDERS_MAX {
-            return Err(io::Error::other(format!("{FOLDERS_MAX} folders are watched already")));
+            return Err(io::Error::other(format!("{FOLDERS_MAX} directories are already being watched")));
         }
         let events = AddWatchFlags::IN_MODIFY
             | AddWatchFlags::IN_CREATE

@@ -1,31 +1,31 @@
-//! What the twin's containers and commands do in place of running. Main type: [`Program`].
+//! The simulated behaviour of the fake runtime's containers and commands.
 
 use async_trait::async_trait;
 
 use crate::{Exec, ExecControl, ExecSpec, RuntimeError, TerminalSize};
 
-/// What a command does. The default runs until it is asked to end.
+/// The behaviour of a command. The default runs until it is stopped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Program {
-    /// Ends by itself, at once, with this code.
+    /// Exits immediately with this code.
     pub exits: Option<i32>,
-    /// Is killed by the kernel for memory, at once.
+    /// Is OOM-killed immediately.
     pub runs_out_of_memory: bool,
-    /// Cannot be started, for this reason.
+    /// Fails to start with this message.
     pub cannot_start: Option<String>,
-    /// Takes no notice of being asked to end.
+    /// Ignores the stop signal.
     pub ignores_stop: bool,
-    /// Ends with this code when asked to; else the signal ends it.
+    /// Exits with this code when stopped. Otherwise the signal terminates it.
     pub exits_when_stopped: Option<i32>,
-    /// Written to standard output, when run by exec.
+    /// The output when run with exec.
     pub prints: String,
-    /// Writes its standard input to standard output, when run by exec.
+    /// Copies stdin to stdout when run with exec.
     pub echoes: bool,
 }
 
-/// A command that prints, copies its input if it does that, and ends.
+/// Simulates an exec: prints, optionally echoes its input, and exits.
 pub(super) fn run(program: Program, spec: &ExecSpec) -> Exec {
-    /// As much as a pipe holds.
+    /// The capacity of a pipe.
     const STREAM_BYTES: usize = 64 * 1024;
     let (stdout, mut printed) = tokio::io::duplex(STREAM_BYTES);
     let (stdin, mut input) = tokio::io::duplex(STREAM_BYTES);
@@ -33,7 +33,7 @@ pub(super) fn run(program: Program, spec: &ExecSpec) -> Exec {
     let has_input = spec.stdin;
     tokio::spawn(async move {
         use tokio::io::AsyncWriteExt;
-        // A reader that has gone wants nothing.
+        // The reader may be gone.
         let _ = printed.write_all(program.prints.as_bytes()).await;
         if program.echoes && has_input {
             let _ = tokio::io::copy(&mut input, &mut printed).await;
@@ -46,7 +46,7 @@ pub(super) fn run(program: Program, spec: &ExecSpec) -> Exec {
         stderr: (!spec.tty).then(|| Box::new(tokio::io::empty()) as _),
         control: Box::new(NoTerminal),
         exit: Box::pin(
-            async move { exit.await.map_err(|_| RuntimeError::Exec { message: "it was abandoned".to_owned() }) },
+            async move { exit.await.map_err(|_| RuntimeError::Exec { message: "the exec task was cancelled".to_owned() }) },
         ),
     }
 }

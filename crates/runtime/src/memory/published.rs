@@ -1,4 +1,4 @@
-//! The twin's registries: images that can be pulled. Main type: [`Published`].
+//! The fake runtime's registries.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::{Credentials, Image, ImageConfig, PullError};
 
-/// Images in registries, and who may have them.
+/// Published images and the credentials that they require.
 #[derive(Debug, Default)]
 pub(super) struct Published {
     images: BTreeMap<String, (Image, Option<Credentials>)>,
@@ -18,7 +18,7 @@ impl Published {
         self.images.insert(image.reference.clone(), (image, credentials));
     }
 
-    /// As a registry answers: one is there if it has an image.
+    /// Responds like a registry. A registry exists if it has any image.
     pub(super) fn find(&self, reference: String, who: Option<&Credentials>) -> Result<Image, PullError> {
         match self.images.get(&reference) {
             Some((image, None)) => Ok(image.clone()),
@@ -35,7 +35,7 @@ impl Published {
     }
 }
 
-/// The one part of a twin's image: its configuration.
+/// Returns a fake image's only blob, its configuration.
 pub(super) fn bytes(config: &ImageConfig) -> Bytes {
     let ImageConfig { entrypoint, command, env, working_dir, user, stop_signal } = config;
     let run = json!({

@@ -1,5 +1,6 @@
-//! The host's device nodes, as a privileged container has them. Main function: [`of_host`].
-//! Spec: <https://github.com/opencontainers/runtime-spec/blob/v1.0.2/config-linux.md#devices>.
+//! Device nodes for the OCI spec.
+//!
+//! See <https://github.com/opencontainers/runtime-spec/blob/v1.0.2/config-linux.md#devices>.
 
 use std::{
     fs, io,
@@ -12,32 +13,32 @@ use serde_json::{Value, json};
 
 use crate::{HostDevice, RuntimeError};
 
-/// Not devices of the host, but each container's own.
+/// Entries of `/dev` that each container has its own copy of.
 const OWN: &[&str] = &["console", "fd", "mqueue", "ptmx", "pts", "shm"];
 
-/// Of a description: what may be done with the device. The low-level runtime takes no notice of it there.
+/// An extra field that carries a device's permissions. The OCI runtime ignores it.
 const ACCESS: &str = "access";
 
-/// Folders below folders that are looked into: devices are three deep at most (`/dev/bus/usb/001`).
+/// Maximum directory depth. Devices are at most three levels deep (`/dev/bus/usb/001`).
 const DEPTH_MAX: usize = 8;
 
-/// Device nodes described: a host with more keeps the rest.
+/// Maximum device nodes. Any more are omitted.
 const DEVICES_MAX: usize = 8192;
 
-/// Describes every device node below a folder, under its own path; links are made by nobody.
+/// Lists every device node under a directory, at its host path. Symlinks are skipped.
 ///
 /// # Errors
-/// Where the folder cannot be read.
+/// Fails if the directory cannot be read.
 pub(crate) fn of_host(folder: &Path) -> Result<Vec<Value>, RuntimeError> {
     let mut all = Vec::new();
     walk(folder, DEPTH_MAX, &mut all).map_err(RuntimeError::host(format!("read {}", folder.display())))?;
     Ok(all)
 }
 
-/// Describes the devices that a caller wants, at the paths that it wants them at; a folder means all that are in it.
+/// Lists the requested devices at their target paths. A directory stands for all devices in it.
 ///
 /// # Errors
-/// Where one is not there.
+/// Fails if a device does not exist.
 pub(crate) fn of_caller(wanted: &[HostDevice]) -> Result<Vec<Value>, RuntimeError> {
     let mut all: Vec<Value> = Vec::new();
     for HostDevice { source, target, access } in wanted {
@@ -45,7 +46,7 @@ pub(crate) fn of_caller(wanted: &[HostDevice]) -> Result<Vec<Value>, RuntimeErro
         let found = fs::metadata(source).map_err(refused)?;
         let mut nodes = if found.is_dir() { of_host(source)? } else { describe(source, &found).into_iter().collect() };
         if nodes.is_empty() && !found.is_dir() {
-            let (value, reason) = (source.display().to_string(), "is no device".to_owned());
+            let (value, reason) = (source.display().to_string(), "is not a device".to_owned());
             return Err(RuntimeError::Invalid { field: "device", value, reason });
         }
         for node in &mut nodes {
@@ -60,7 +61,7 @@ pub(crate) fn of_caller(wanted: &[HostDevice]) -> Result<Vec<Value>, RuntimeErro
     Ok(all)
 }
 
-/// What a container may do with a device.
+/// Returns the device cgroup rule for a device.
 pub(crate) fn rule(device: &Value) -> Value {
     let access = device.get(ACCESS).cloned().unwrap_or_else(|| json!("rwm"));
     json!({ "allow": true, "type": device["type"], "major": device["major"], "minor": device["minor"], "access": access })
@@ -76,7 +77,7 @@ fn walk(folder: &Path, depth: usize, all: &mut Vec<Value>) -> io::Result<()> {
         match entry.metadata() {
             Ok(found) if found.is_dir() && depth > 0 => walk(&entry.path(), depth - 1, all)?,
             Ok(found) => all.extend(describe(&entry.path(), &found)),
-            // It was unplugged meanwhile.
+            // The device was unplugged meanwhile.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),
         }
@@ -106,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_caller_gets_devices_where_he_wants_them() {
+    fn requested_devices_appear_at_target_paths() {
         let wanted = |source: &str, target: &str, access: &str| HostDevice {
             source: source.into(),
             target: target.into(),
@@ -123,16 +124,16 @@ mod tests {
     }
 
     #[test]
-    fn devices_are_told_and_nothing_else() {
-        let all = of_host(Path::new("/dev")).expect("there is one everywhere");
-        let null = all.iter().find(|one| one["path"] == "/dev/null").expect("as everywhere");
+    fn lists_only_device_nodes() {
+        let all = of_host(Path::new("/dev")).expect("every host has /dev");
+        let null = all.iter().find(|one| one["path"] == "/dev/null").expect("every host has /dev/null");
         assert_eq!((&null["type"], &null["major"], &null["minor"]), (&json!("c"), &json!(1), &json!(3)));
         for own in OWN {
             assert!(!all.iter().any(|one| one["path"] == format!("/dev/{own}")), "{own}");
         }
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         fs::write(dir.path().join("file"), "").expect("a file");
         std::os::unix::fs::symlink("/dev/null", dir.path().join("link")).expect("a link");
-        assert_eq!(of_host(dir.path()).expect("it is there"), Vec::<Value>::new());
+        assert_eq!(of_host(dir.path()).expect("the directory exists"), Vec::<Value>::new());
     }
 }

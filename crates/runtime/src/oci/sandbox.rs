@@ -1,6 +1,7 @@
-//! The description of a container that stands for a pod's sandbox, and what tells its shim which containers belong beside it. Pure.
+//! Builds the OCI spec of a sandbox container, and the annotations that assign containers to it. These functions do no
+//! I/O.
 //!
-//! gVisor, Kata and others of their kind are written for containerd's Kubernetes plugin, whose annotations these are:
+//! gVisor, Kata and similar shims expect the annotations of containerd's CRI plugin:
 //! <https://github.com/containerd/containerd/blob/main/internal/cri/annotations/annotations.go>.
 
 use std::{collections::BTreeMap, path::Path};
@@ -15,24 +16,24 @@ const SANDBOX: &str = "io.kubernetes.cri.sandbox-id";
 const CONTAINER_NAME: &str = "io.kubernetes.cri.container-name";
 const IMAGE_NAME: &str = "io.kubernetes.cri.image-name";
 
-/// It only waits: the least share of a busy CPU.
+/// The minimum CPU shares, because the container only sleeps.
 const CPU_SHARES: u64 = 2;
 
-/// Killed last when the host is out of memory, as every Kubernetes runtime has it: with it goes the whole pod.
+/// As in every Kubernetes runtime, the sandbox is OOM-killed last, because the whole pod dies with it.
 pub(crate) const OOM_SCORE: i32 = -998;
 
-/// The sandbox's pinned namespaces and its `/dev/shm`.
+/// The sandbox's pinned namespaces, its `/dev/shm` and host settings.
 pub(crate) struct Ground<'a> {
     pub(crate) ipc: &'a Path,
     pub(crate) uts: &'a Path,
     pub(crate) shm: &'a Path,
-    /// The program that waits, in its root filesystem.
+    /// The path of the pause binary in the root filesystem.
     pub(crate) program: &'a str,
     pub(crate) oom_score_adj: i32,
     pub(crate) unified: bool,
 }
 
-/// Describes the container. `told`: the pod's annotations that its shim knows.
+/// Builds the sandbox container's spec. `pod_annotations` are the annotations to pass to the shim.
 pub(crate) fn container(
     id: &SandboxId,
     spec: &SandboxSpec,
@@ -80,7 +81,7 @@ pub(crate) fn container(
         "annotations": annotations(id, spec, told),
     });
     if spec.namespaces.network.is_some() {
-        // Kernels of others do not see the namespace that has it.
+        // A sandbox kernel cannot see the UTS namespace that holds the hostname.
         described["hostname"] = spec.hostname.clone().into();
     }
     described
@@ -95,7 +96,7 @@ fn annotations(id: &SandboxId, spec: &SandboxSpec, told: BTreeMap<String, String
     set("io.kubernetes.cri.sandbox-namespace", pod.namespace.clone());
     set("io.kubernetes.cri.sandbox-name", pod.name.clone());
     set("io.kubernetes.cri.sandbox-uid", pod.uid.clone());
-    // Machines are made as large as their pods.
+    // Shims size their VMs from these annotations.
     let amounts = [
         ("io.kubernetes.cri.sandbox-cpu-period", whole.cpu_period.map(|period| period.to_string())),
         ("io.kubernetes.cri.sandbox-cpu-quota", whole.cpu_quota.map(|quota| quota.to_string())),
@@ -108,7 +109,7 @@ fn annotations(id: &SandboxId, spec: &SandboxSpec, told: BTreeMap<String, String
     all
 }
 
-/// Those of a container in the sandbox that is described so.
+/// Returns the annotations for a container in the sandbox with the given spec.
 pub(crate) fn beside(sandbox: &Value, name: &str, image: &str) -> Value {
     let mut all = sandbox["annotations"].clone();
     all[TYPE] = "container".into();
@@ -123,7 +124,7 @@ mod tests {
     use crate::{Namespaces, PodRef};
 
     #[test]
-    fn containers_are_told_apart_from_the_sandbox_that_they_belong_to() {
+    fn containers_are_annotated_with_their_sandbox() {
         let pod = PodRef { uid: "u".into(), namespace: "n".into(), name: "p".into() };
         let namespaces = Namespaces { network: Some("/net".into()), ..Namespaces::default() };
         let spec = SandboxSpec {

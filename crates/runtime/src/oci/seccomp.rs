@@ -1,18 +1,19 @@
-//! Which system calls a container may make. Pure. Main function: [`filter`].
-//! Spec: <https://github.com/opencontainers/runtime-spec/blob/v1.0.2/config-linux.md#seccomp>, `seccomp(2)`.
+//! Builds a container's seccomp filter. These functions do no I/O.
 //!
-//! `RuntimeDefault` allows what programs need and refuses the rest with `EPERM`: what reaches the host beyond the
-//! container's namespaces, what its capabilities do not cover, and what the kernel has kept for old programs only.
+//! `RuntimeDefault` allows what ordinary programs need. It denies with `EPERM` the syscalls that reach beyond the
+//! container's namespaces, those that its capabilities do not cover, and obsolete ones.
+//!
+//! See <https://github.com/opencontainers/runtime-spec/blob/v1.0.2/config-linux.md#seccomp> and `seccomp(2)`.
 
 use oci_spec::runtime::LinuxSeccomp;
 use serde_json::{Value, json};
 
 use crate::{RuntimeError, Seccomp, host::Host};
 
-/// What any container may call.
+/// Syscalls that every container may use.
 const SYSCALLS: &str = include_str!("syscalls.txt");
 
-/// What needs a capability in the kernel's eyes as well: without it these are not even tried.
+/// Syscalls that are allowed only with the capability that the kernel also requires for them.
 const GATED: &[(&str, &str)] = &[
     ("CAP_BPF", "bpf"),
     ("CAP_DAC_READ_SEARCH", "open_by_handle_at"),
@@ -35,22 +36,23 @@ const GATED: &[(&str, &str)] = &[
     ("CAP_SYS_TTY_CONFIG", "vhangup"),
 ];
 
-/// Execution domains that are Linux as usual, with 32-bit addresses or old `uname` words; the last only asks.
+/// The allowed personalities: standard Linux, with 32-bit addresses or legacy `uname` output. The last value only
+/// queries.
 const PERSONALITIES: [u32; 5] = [0x0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
-/// Every flag of `clone` that makes a namespace.
+/// All `clone` flags that create a namespace.
 const CLONE_NAMESPACES: u64 = 0x7e02_0000;
 
-/// Sockets of the hypervisor know no namespaces.
+/// vsock sockets are not namespaced.
 const AF_VSOCK: u64 = 40;
 
 const EPERM: u32 = 1;
 const ENOSYS: u32 = 38;
 
-/// The filter of a container with these capabilities (`CAP_...`); `None`: none.
+/// Returns the filter for a container with these capabilities (`CAP_...`), or `None` for no filter.
 ///
 /// # Errors
-/// Where the profile is no such description, or the host has no filters.
+/// Fails if a custom profile is malformed or the host does not support seccomp.
 pub(crate) fn filter(wanted: &Seccomp, capabilities: &[String], host: &Host) -> Result<Option<Value>, RuntimeError> {
     match wanted {
         Seccomp::Unconfined => Ok(None),
@@ -65,7 +67,7 @@ fn invalid(name: &str, reason: impl ToString) -> RuntimeError {
     RuntimeError::Invalid { field: "seccomp profile", value: name.to_owned(), reason: reason.to_string() }
 }
 
-/// Read as its type, so that the low-level runtime sees nothing else.
+/// Parses a profile through its type, so that unknown fields never reach the OCI runtime.
 fn parse(text: &[u8]) -> Result<Value, serde_json::Error> {
     serde_json::to_value(serde_json::from_slice::<LinuxSeccomp>(text)?)
 }
@@ -83,7 +85,8 @@ fn default(capabilities: &[String]) -> Value {
     rules.push(allow_if("socket", AF_VSOCK, "SCMP_CMP_NE", None));
     if !has("CAP_SYS_ADMIN") {
         rules.push(allow_if("clone", CLONE_NAMESPACES, "SCMP_CMP_MASKED_EQ", Some(0)));
-        // Its flags are behind a pointer, which no filter can follow: without it, C libraries take `clone`.
+        // A filter cannot inspect the flags of `clone3`, which are behind a pointer. `ENOSYS` makes C libraries fall
+        // back to `clone`.
         rules.push(json!({ "names": ["clone3"], "action": "SCMP_ACT_ERRNO", "errnoRet": ENOSYS }));
     }
     json!({
@@ -94,7 +97,7 @@ fn default(capabilities: &[String]) -> Value {
     })
 }
 
-/// Allows a call by its first argument.
+/// Allows a syscall depending on its first argument.
 fn allow_if(name: &str, value: u64, op: &str, value_two: Option<u64>) -> Value {
     let mut argument = json!({ "index": 0, "value": value, "op": op });
     if let Some(two) = value_two {
@@ -103,7 +106,7 @@ fn allow_if(name: &str, value: u64, op: &str, value_two: Option<u64>) -> Value {
     json!({ "names": [name], "action": "SCMP_ACT_ALLOW", "args": [argument] })
 }
 
-/// What one kernel runs programs of.
+/// Returns the architectures that this host's kernel can run.
 fn architectures() -> &'static [&'static str] {
     match std::env::consts::ARCH {
         "x86_64" => &["SCMP_ARCH_X86_64", "SCMP_ARCH_X86", "SCMP_ARCH_X32"],
@@ -118,11 +121,11 @@ mod tests {
 
     fn rules(capabilities: &[&str]) -> Vec<Value> {
         let capabilities: Vec<String> = capabilities.iter().map(|one| (*one).to_owned()).collect();
-        let typed: LinuxSeccomp = serde_json::from_value(default(&capabilities)).expect("it is of that type");
+        let typed: LinuxSeccomp = serde_json::from_value(default(&capabilities)).expect("the filter matches the OCI type");
         serde_json::to_value(typed).expect("JSON")["syscalls"].as_array().expect("a list").clone()
     }
 
-    /// Whether a call is allowed without a look at its arguments.
+    /// Checks whether a syscall is allowed regardless of its arguments.
     fn check(capabilities: &[&str], call: &str, expect: bool) {
         let all = rules(capabilities);
         let names = all[0]["names"].as_array().expect("names");
@@ -130,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_capability_brings_its_calls() {
+    fn capability_allows_its_syscalls() {
         check(&[], "openat", true);
         check(&[], "mount", false);
         check(&["CAP_SYS_ADMIN"], "mount", true);
@@ -141,14 +144,14 @@ mod tests {
     }
 
     #[test]
-    fn what_reaches_the_host_is_never_allowed() {
+    fn host_level_syscalls_are_never_allowed() {
         for call in ["kexec_load", "add_key", "keyctl", "userfaultfd", "io_uring_setup", "pivot_root", "swapon"] {
             check(&["CAP_SYS_ADMIN", "CAP_SYS_BOOT", "CAP_SYS_MODULE"], call, false);
         }
     }
 
     #[test]
-    fn namespaces_are_made_only_by_administrators() {
+    fn creating_namespaces_needs_sys_admin() {
         let of_clone = |all: Vec<Value>| all.into_iter().filter(|rule| rule["names"][0] == "clone").collect::<Vec<_>>();
         let masked = json!([{ "index": 0, "value": CLONE_NAMESPACES, "valueTwo": 0, "op": "SCMP_CMP_MASKED_EQ" }]);
         assert_eq!(of_clone(rules(&[]))[0]["args"], masked);
@@ -156,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_is_taken_as_it_is_or_refused_by_name() {
+    fn custom_profile_is_used_or_rejected_by_name() {
         let host = Host::read().expect("this is Linux");
         let given = |text: &str| {
             filter(&Seccomp::Profile { name: "p.json".into(), text: text.as_bytes().into() }, &[], &host)

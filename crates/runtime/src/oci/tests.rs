@@ -1,4 +1,4 @@
-//! Descriptions as tables of wants.
+//! Table-driven tests of OCI spec generation.
 
 use super::*;
 use crate::{Resources, Rlimit, Seccomp, Security};
@@ -34,15 +34,15 @@ fn describe(spec: &ContainerSpec, namespaces: &Namespaces) -> Result<Value, Runt
     })
 }
 
-/// The description has `expect` at the JSON pointer.
+/// Asserts that the spec has `expect` at the JSON pointer.
 fn check(spec: &ContainerSpec, pointer: &str, expect: Value) {
     let namespaces = Namespaces { network: Some("/run/netns/pod".into()), ..Namespaces::default() };
-    let described = describe(spec, &namespaces).expect("it can be");
+    let described = describe(spec, &namespaces).expect("the spec is valid");
     assert_eq!(described.pointer(pointer).unwrap_or(&Value::Null), &expect, "{pointer}");
 }
 
 #[test]
-fn every_field_is_one_that_the_specification_knows() {
+fn spec_has_only_known_oci_fields() {
     let spec = ContainerSpec {
         mounts: vec![Mount { source: "/a".into(), target: "/b".into(), ..Mount::default() }],
         resources: Resources {
@@ -60,10 +60,10 @@ fn every_field_is_one_that_the_specification_knows() {
         },
         ..ContainerSpec::default()
     };
-    let described = describe(&spec, &Namespaces::default()).expect("it can be");
-    let typed: oci_spec::runtime::Spec = serde_json::from_value(described.clone()).expect("it is of that type");
+    let described = describe(&spec, &Namespaces::default()).expect("the spec is valid");
+    let typed: oci_spec::runtime::Spec = serde_json::from_value(described.clone()).expect("the spec matches the OCI type");
     let mut back = serde_json::to_value(typed).expect("JSON");
-    // There they are sets.
+    // The typed spec stores capabilities as sets.
     for set in ["bounding", "effective", "permitted"] {
         let names = back["process"]["capabilities"][set].as_array_mut().expect("a list");
         names.sort_by_key(|name| name.as_str().map(str::to_owned));
@@ -72,7 +72,7 @@ fn every_field_is_one_that_the_specification_knows() {
 }
 
 #[test]
-fn the_pod_replaces_what_the_image_says() {
+fn pod_settings_override_image() {
     let spec = |command: &[&str], args: &[&str]| ContainerSpec {
         command: command.iter().map(|one| (*one).to_owned()).collect(),
         args: args.iter().map(|one| (*one).to_owned()).collect(),
@@ -102,7 +102,7 @@ fn capabilities_follow_the_pod() {
 }
 
 #[test]
-fn what_confines_is_described() {
+fn includes_security_profiles() {
     let confined = |security: Security| ContainerSpec { security, ..ContainerSpec::default() };
     let of = |seccomp: Seccomp| confined(Security { seccomp, ..Security::default() });
     let own = Seccomp::Profile { name: "own".into(), text: br#"{"defaultAction":"SCMP_ACT_KILL"}"#[..].into() };
@@ -117,7 +117,7 @@ fn what_confines_is_described() {
 #[test]
 fn namespaces_are_the_pods_or_the_hosts() {
     let kinds = |namespaces: &Namespaces| {
-        let described = describe(&ContainerSpec::default(), namespaces).expect("it can be");
+        let described = describe(&ContainerSpec::default(), namespaces).expect("the spec is valid");
         let all = described["linux"]["namespaces"].as_array().expect("a list").clone();
         all.iter().map(|one| one["type"].as_str().expect("a name").to_owned()).collect::<Vec<_>>()
     };
@@ -125,12 +125,12 @@ fn namespaces_are_the_pods_or_the_hosts() {
     assert_eq!(kinds(&Namespaces { network, ..Namespaces::default() }), ["mount", "network", "uts", "ipc", "pid"]);
     assert_eq!(kinds(&Namespaces { host_ipc: true, host_pid: true, ..Namespaces::default() }), ["mount"]);
     let shared = Namespaces { host_ipc: true, shared_pid: true, ..Namespaces::default() };
-    let described = describe(&ContainerSpec::default(), &shared).expect("it can be");
+    let described = describe(&ContainerSpec::default(), &shared).expect("the spec is valid");
     assert_eq!(described["linux"]["namespaces"][1], json!({ "type": "pid", "path": "/pins/pid" }));
 }
 
 #[test]
-fn kernel_settings_of_the_host_are_refused() {
+fn rejects_host_sysctls() {
     let pod = Namespaces { network: Some("/n".into()), ..Namespaces::default() };
     let host = Namespaces { host_ipc: true, ..Namespaces::default() };
     let allowed = |name: &str, namespaces: &Namespaces| check_sysctls([name.to_owned()].iter(), namespaces).is_ok();

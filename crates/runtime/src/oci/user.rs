@@ -1,5 +1,6 @@
-//! Who a process in an image runs as, from the image's own `/etc/passwd` and `/etc/group`. Pure. Main item: [`resolve`].
-//! Spec: <https://github.com/opencontainers/image-spec/blob/main/config.md> (`User`).
+//! Resolves a process's user and groups from the image's `/etc/passwd` and `/etc/group`. These functions do no I/O.
+//!
+//! See `User` in <https://github.com/opencontainers/image-spec/blob/main/config.md>.
 
 use crate::{RuntimeError, User};
 
@@ -11,7 +12,7 @@ pub(crate) struct Resolved {
     pub(crate) groups: Vec<u32>,
 }
 
-/// Decides by the pod's word, then the image's (`user`, `user:group`, names or numbers).
+/// Resolves the user from the pod's setting, or else from the image's (`user` or `user:group`, by name or ID).
 pub(crate) fn resolve(wanted: Option<User>, image: &str, passwd: &str, group: &str) -> Result<Resolved, RuntimeError> {
     if let Some(User { uid, gid }) = wanted {
         let entry = find(passwd, &uid.to_string(), true);
@@ -91,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn users_are_found() {
+    fn resolves_image_users() {
         check(None, "", Some((0, 0, &[])));
         check(None, "web", Some((33, 44, &[7])));
         check(None, "33", Some((33, 44, &[7])));
@@ -103,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pod_decides_over_the_image() {
+    fn pod_user_overrides_image() {
         check(Some(User { uid: 33, gid: None }), "root", Some((33, 44, &[7])));
         check(Some(User { uid: 5, gid: Some(6) }), "web", Some((5, 6, &[])));
     }

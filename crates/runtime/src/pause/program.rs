@@ -1,21 +1,23 @@
-//! The smallest program that only waits, for sandboxes that are containers in kernels of others: this binary may need libraries, and is large.
-//! Main function: [`bytes`]. Spec: elf(5), syscall(2).
+//! A minimal pause binary for sandbox containers that run in their own kernel. Mesh's own binary is large and may need
+//! shared libraries.
 //!
-//! It ignores SIGCHLD, so that the kernel buries what is orphaned beneath it, and sleeps until it is killed.
+//! It ignores SIGCHLD, so that the kernel reaps orphaned children, and sleeps until it is killed.
+//!
+//! See elf(5) and syscall(2).
 
-/// Where it is loaded.
+/// The load address.
 const BASE: u64 = 0x40_0000;
 
-/// Bytes of the file's head and of the one segment's.
+/// The size of the ELF header and the single program header.
 const HEADS: u64 = 64 + 56;
 
-/// `EM_X86_64` and what it runs: `rt_sigaction(SIGCHLD, {SIG_IGN}, NULL, 8)`, then `pause()` for ever.
+/// `EM_X86_64` and its code: `rt_sigaction(SIGCHLD, {SIG_IGN}, NULL, 8)`, then `pause()` in a loop.
 const X86_64: (u16, &[u8]) = (
     62,
     &[
         0xb8, 13, 0, 0, 0, // mov eax, 13
         0xbf, 17, 0, 0, 0, // mov edi, 17
-        0x48, 0x8d, 0x35, 23, 0, 0, 0, // lea rsi, [rip + 23]: the words behind the code
+        0x48, 0x8d, 0x35, 23, 0, 0, 0, // lea rsi, [rip + 23]: the data after the code
         0x31, 0xd2, // xor edx, edx
         0x41, 0xba, 8, 0, 0, 0, // mov r10d, 8
         0x0f, 0x05, // syscall
@@ -26,13 +28,13 @@ const X86_64: (u16, &[u8]) = (
     ],
 );
 
-/// `EM_AARCH64`, the same; it has no `pause`, and `ppoll(NULL, 0, NULL, NULL)` stands for it.
+/// `EM_AARCH64` and its code. It has no `pause` syscall, so it uses `ppoll(NULL, 0, NULL, NULL)`.
 const AARCH64: (u16, &[u8]) = (
     183,
     &[
         0xc8, 0x10, 0x80, 0xd2, // mov x8, 134
         0x20, 0x02, 0x80, 0xd2, // mov x0, 17
-        0x81, 0x01, 0x00, 0x10, // adr x1, + 48: the words behind the code
+        0x81, 0x01, 0x00, 0x10, // adr x1, + 48: the data after the code
         0x02, 0x00, 0x80, 0xd2, // mov x2, 0
         0x03, 0x01, 0x80, 0xd2, // mov x3, 8
         0x01, 0x00, 0x00, 0xd4, // svc 0
@@ -50,7 +52,7 @@ const AARCH64: (u16, &[u8]) = (
 /// `SIG_IGN`, no flags, no restorer, an empty mask.
 const IGNORED: [u64; 4] = [1, 0, 0, 0];
 
-/// The program for this machine; `None` for a kind that has none.
+/// Returns the binary for this architecture, or `None` if it is unsupported.
 pub(crate) fn bytes() -> Option<Vec<u8>> {
     match std::env::consts::ARCH {
         "x86_64" => Some(file(X86_64)),
@@ -63,11 +65,12 @@ fn file((machine, code): (u16, &[u8])) -> Vec<u8> {
     let length = HEADS + code.len() as u64 + size_of_val(&IGNORED) as u64;
     let mut file = vec![0x7f, b'E', b'L', b'F', 2, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let mut put = |bytes: &[u8]| file.extend_from_slice(bytes);
-    // An executable of version 1, which begins behind the heads; those of segments follow this one; no sections.
+    // The ELF header: an executable of version 1 whose entry point follows the headers. The program header comes next,
+    // and there are no sections.
     [2, machine, 1, 0].iter().for_each(|half| put(&half.to_le_bytes()));
     [BASE + HEADS, 64, 0].iter().for_each(|word| put(&word.to_le_bytes()));
     [0_u16, 0, 64, 56, 1, 64, 0, 0].iter().for_each(|half| put(&half.to_le_bytes()));
-    // One segment: the whole file, to be read and run.
+    // One readable and executable segment that covers the whole file.
     [1_u32, 5].iter().for_each(|half| put(&half.to_le_bytes()));
     [0, BASE, BASE, length, length, 0x1_0000].iter().for_each(|word| put(&word.to_le_bytes()));
     put(code);
@@ -86,15 +89,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_runs_until_it_is_killed() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn runs_until_killed() {
+        let folder = tempfile::tempdir().expect("a directory");
         let path = folder.path().join("pause");
         let program = bytes().expect("there is a pause binary for this architecture");
         fs::write(&path, program).expect("writes");
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("it may run");
-        let mut running = Command::new(&path).stdout(Stdio::null()).spawn().expect("it starts");
-        let status = || fs::read_to_string(format!("/proc/{}/status", running.id())).expect("it is there");
-        // SIGCHLD is the seventeenth; others may be ignored by who started us.
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("the file is made executable");
+        let mut running = Command::new(&path).stdout(Stdio::null()).spawn().expect("the binary starts");
+        let status = || fs::read_to_string(format!("/proc/{}/status", running.id())).expect("the process exists");
+        // SIGCHLD is signal 17. Other signals may be ignored through inheritance.
         let ignores = |status: String| {
             let mask = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:\t")?, 16).ok());
             mask.is_some_and(|mask| mask & 1 << 16 != 0)

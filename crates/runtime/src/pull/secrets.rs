@@ -1,5 +1,6 @@
-//! `imagePullSecrets`: which credentials a registry gets. Main type: [`PullSecrets`].
-//! Spec: <https://kubernetes.io/docs/concepts/containers/images/#config-json>.
+//! Matches `imagePullSecrets` to registries.
+//!
+//! See <https://kubernetes.io/docs/concepts/containers/images/#config-json>.
 
 use std::collections::BTreeMap;
 
@@ -9,19 +10,19 @@ use serde::Deserialize;
 use super::Credentials;
 use crate::containerd::full;
 
-/// Docker's own registry has names from before there were others.
+/// Docker Hub's canonical name and its historical aliases.
 const DOCKER: &str = "docker.io";
 const DOCKER_NAMES: &[&str] = &["docker.io", "index.docker.io", "registry-1.docker.io"];
 
-/// A secret that cannot be read; nothing of it is told.
+/// An invalid pull secret. The error never includes its contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SecretsError {
-    /// It is not the JSON it should be.
+    /// The JSON has the wrong format.
     #[error("the image pull secret is not a docker configuration")]
     Form,
 }
 
-/// Credentials by registry, from any number of secrets.
+/// Credentials by registry, from any number of Secrets.
 #[derive(Clone, Debug, Default)]
 pub struct PullSecrets {
     entries: Vec<Entry>,
@@ -49,20 +50,20 @@ struct Auth {
 }
 
 impl PullSecrets {
-    /// Adds a secret of type `kubernetes.io/dockerconfigjson`: the value of `.dockerconfigjson`.
+    /// Adds the `.dockerconfigjson` value of a `kubernetes.io/dockerconfigjson` Secret.
     ///
     /// # Errors
-    /// Where it cannot be read.
+    /// Fails if it is malformed.
     pub fn add_config(&mut self, json: &[u8]) -> Result<(), SecretsError> {
         let config: Config = serde_json::from_slice(json).map_err(|_| SecretsError::Form)?;
         self.extend(config.auths);
         Ok(())
     }
 
-    /// Adds a secret of type `kubernetes.io/dockercfg`: the value of `.dockercfg`.
+    /// Adds the `.dockercfg` value of a `kubernetes.io/dockercfg` Secret.
     ///
     /// # Errors
-    /// Where it cannot be read.
+    /// Fails if it is malformed.
     pub fn add_legacy(&mut self, json: &[u8]) -> Result<(), SecretsError> {
         self.extend(serde_json::from_slice(json).map_err(|_| SecretsError::Form)?);
         Ok(())
@@ -72,14 +73,15 @@ impl PullSecrets {
         self.entries.extend(auths.into_iter().filter_map(|(registry, auth)| entry(&registry, auth)));
     }
 
-    /// What to try for an image, the most specific first. Empty: nobody is known there.
+    /// Returns the credentials that match an image, most specific first.
     #[must_use]
     pub fn find(&self, reference: &str) -> Vec<Credentials> {
         let Ok(whole) = full(reference) else { return Vec::new() };
         let (host, path) = whole.split_once('/').unwrap_or((&whole, ""));
         let fits = |entry: &&Entry| host_fits(&entry.host, host) && path_fits(&entry.path, path);
         let mut fitting: Vec<&Entry> = self.entries.iter().filter(fits).collect();
-        // As upstream: from the last name to the first, so that what is longer comes first. Stable: secrets named first do too.
+        // As upstream, sort in reverse so that longer names come first. The sort is stable, so earlier Secrets win
+        // ties.
         fitting.sort_by_key(|entry| std::cmp::Reverse((&entry.host, &entry.path)));
         fitting.into_iter().map(|entry| entry.credentials.clone()).collect()
     }
@@ -89,7 +91,7 @@ fn entry(registry: &str, auth: Auth) -> Option<Entry> {
     let bare = registry.trim_start_matches("https://").trim_start_matches("http://");
     let (host, path) = bare.split_once('/').unwrap_or((bare, ""));
     let host = if DOCKER_NAMES.contains(&host) { DOCKER } else { host };
-    // Docker's names carry the version of an API.
+    // Docker Hub's legacy names include an API version.
     let path = path.strip_prefix("v1/").or_else(|| path.strip_prefix("v2/")).unwrap_or(path);
     let decoded = STANDARD.decode(&auth.auth).ok().and_then(|text| String::from_utf8(text).ok());
     let (username, password) = match decoded.as_deref().and_then(|text| text.split_once(':')) {
@@ -102,7 +104,7 @@ fn entry(registry: &str, auth: Auth) -> Option<Entry> {
     (!is_empty).then(|| Entry { host: host.to_owned(), path: path.to_owned(), credentials })
 }
 
-/// `*` stands for one label of a host's name, or a part of one.
+/// Matches a host against a pattern, where `*` matches all or part of one label.
 fn host_fits(pattern: &str, host: &str) -> bool {
     let (pattern, ours) = pattern.split_once(':').unwrap_or((pattern, ""));
     let (host, port) = host.split_once(':').unwrap_or((host, ""));
@@ -120,7 +122,7 @@ fn label_fits(pattern: &str, label: &str) -> bool {
     }
 }
 
-/// A path fits all that begins with it, as upstream's keyring has it, which knows no bounds of names.
+/// Matches by plain prefix, ignoring component boundaries, like upstream's keyring.
 fn path_fits(pattern: &str, path: &str) -> bool {
     path.starts_with(pattern)
 }
@@ -140,13 +142,13 @@ mod tests {
 
     fn check(reference: &str, expect: &[&str]) {
         let mut secrets = PullSecrets::default();
-        secrets.add_config(CONFIG.as_bytes()).expect("it is one");
+        secrets.add_config(CONFIG.as_bytes()).expect("the configuration is valid");
         let found: Vec<String> = secrets.find(reference).into_iter().map(|found| found.username).collect();
         assert_eq!(found, expect, "{reference}");
     }
 
     #[test]
-    fn the_most_specific_credentials_come_first() {
+    fn most_specific_credentials_come_first() {
         check("busybox", &["hub"]);
         check("reg.test:5000/app", &["all"]);
         check("reg.test:5000/team/app:1", &["team", "all"]);
@@ -160,12 +162,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_configuration_is_refused_and_not_told() {
+    fn rejects_invalid_secret_without_leaking_it() {
         let mut secrets = PullSecrets::default();
         for wrong in ["", "{}", "[]", r#"{"auths":[]}"#] {
             assert_eq!(secrets.add_config(wrong.as_bytes()), Err(SecretsError::Form), "{wrong}");
         }
-        secrets.add_legacy(br#"{"a.test":{"auth":"dTpzZWNyZXQ="}}"#).expect("the older form");
+        secrets.add_legacy(br#"{"a.test":{"auth":"dTpzZWNyZXQ="}}"#).expect("the legacy format is valid");
         let shown = format!("{secrets:?} {:?}", secrets.find("a.test/x"));
         assert!(!shown.contains("secret"), "{shown}");
     }

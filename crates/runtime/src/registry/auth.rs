@@ -1,4 +1,4 @@
-//! Who asks a registry: its challenge, and the answer to it. Main type: [`Authority`].
+//! Registry authentication: parses challenges and obtains tokens.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
@@ -11,10 +11,10 @@ use super::{
 };
 use crate::Credentials;
 
-/// What we say of us to a registry's authorization server.
+/// The `client_id` sent to authorization servers.
 const CLIENT: &str = "mesh";
 
-/// Proves who asks, once a registry has said how.
+/// Authenticates requests after a registry has sent a challenge.
 pub(super) struct Authority {
     credentials: Option<Credentials>,
     header: Mutex<Option<HeaderValue>>,
@@ -46,12 +46,12 @@ impl Authority {
         Self { credentials, header: Mutex::default() }
     }
 
-    /// What proves it, if something was asked for before.
+    /// Returns the `Authorization` header from the last challenge, if any.
     pub(super) fn header(&self) -> Option<HeaderValue> {
         self.header.lock().clone()
     }
 
-    /// Answers a challenge; the reason why not is for people.
+    /// Responds to a challenge. The error is a message for users.
     pub(super) async fn answer(&self, http: &Http, headers: &HeaderMap) -> Result<(), String> {
         let challenges = headers.get_all(header::WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok());
         let challenges: Vec<Challenge> = challenges.filter_map(challenge).collect();
@@ -62,7 +62,7 @@ impl Authority {
             }
             (Some(Challenge::Basic), Some(credentials)) => basic(credentials),
             (Some(Challenge::Basic), None) => return Err("authorization failed: no basic auth credentials".to_owned()),
-            (None, _) => return Err("authorization failed: the registry does not say how to authorize".to_owned()),
+            (None, _) => return Err("authorization failed: the registry sent no supported challenge".to_owned()),
         };
         let mut value =
             HeaderValue::from_str(&answer).map_err(|_| "authorization failed: no usable token".to_owned())?;
@@ -100,14 +100,14 @@ async fn token(http: &Http, bearer: &Bearer, credentials: Option<&Credentials>) 
         return Err(failed(&format_args!("unexpected status: {}", answer.status())));
     }
     let body = read(answer, JSON_BYTES_MAX).await.map_err(|error| failed(&error))?;
-    let found: Token = serde_json::from_slice(&body).map_err(|_| failed(&"the answer is no token"))?;
+    let found: Token = serde_json::from_slice(&body).map_err(|_| failed(&"the token response is malformed"))?;
     match [found.token, found.access_token].into_iter().find(|token| !token.is_empty()) {
         Some(token) => Ok(token),
-        None => Err(failed(&"the answer has no token")),
+        None => Err(failed(&"the response contains no token")),
     }
 }
 
-/// One challenge of `WWW-Authenticate` (RFC 9110, 11.6.1), as registries write it: one a header.
+/// Parses a `WWW-Authenticate` challenge (RFC 9110, 11.6.1). Registries send one per header.
 fn challenge(text: &str) -> Option<Challenge> {
     let (scheme, parameters) = text.trim().split_once(' ').unwrap_or((text.trim(), ""));
     match scheme.to_ascii_lowercase().as_str() {
@@ -128,7 +128,7 @@ fn challenge(text: &str) -> Option<Challenge> {
     }
 }
 
-/// `name="value"` pairs; values may hold commas.
+/// Parses `name="value"` pairs, whose values may contain commas.
 fn pairs(text: &str) -> Vec<(String, String)> {
     let (mut found, mut rest) = (Vec::new(), text);
     while let Some((name, after)) = rest.split_once('=') {
@@ -142,7 +142,7 @@ fn pairs(text: &str) -> Vec<(String, String)> {
     found
 }
 
-/// For a query or a form (RFC 3986, 2.3).
+/// Percent-encodes a query or form value (RFC 3986, 2.3).
 fn encode(text: &str) -> String {
     let encode = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => char::from(byte).to_string(),
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn challenges_are_read() {
+    fn parses_challenges() {
         check("Basic realm=\"x\"", Some(("basic", "", "")));
         check(
             "Bearer realm=\"https://a.test/token\",service=\"a.test\",scope=\"repository:x/y:pull,push\"",
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn scopes_are_encoded() {
+    fn encodes_scopes() {
         assert_eq!(encode("repository:x/y:pull é"), "repository%3Ax%2Fy%3Apull%20%C3%A9");
     }
 }

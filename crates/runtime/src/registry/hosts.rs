@@ -1,5 +1,6 @@
-//! Where the images of a registry are had: as `certs.d/HOST/hosts.toml` says, which containerd's users know. Main function: [`of`].
-//! Spec: <https://github.com/containerd/containerd/blob/main/docs/hosts.md>. Leaves out: `dial_timeout`.
+//! Reads registry mirror and TLS settings from containerd's `certs.d/HOST/hosts.toml`. `dial_timeout` is not supported.
+//!
+//! See <https://github.com/containerd/containerd/blob/main/docs/hosts.md>.
 
 use std::{
     fs, io,
@@ -11,35 +12,35 @@ use toml_edit::{DocumentMut, Item, TableLike};
 
 use super::{DOCKER, is_loopback};
 
-/// For all registries that have none of their own.
+/// The directory for registries without their own configuration.
 const DEFAULT: &str = "_default";
 
-/// One that is asked.
+/// A registry or mirror host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Host {
-    /// As `https://registry.test/v2`.
+    /// The API base URL, such as `https://registry.test/v2`.
     pub(super) base: String,
-    /// It stands for the registry.
+    /// Whether this host is a mirror.
     pub(super) is_mirror: bool,
-    /// It says what a tag means.
+    /// Whether it has the `resolve` capability.
     pub(super) resolves: bool,
-    /// It gives images.
+    /// Whether it has the `pull` capability.
     pub(super) pulls: bool,
     pub(super) trust: Trust,
     pub(super) headers: Vec<(HeaderName, HeaderValue)>,
 }
 
-/// Whom to believe that he is who he says, and who we are.
+/// The TLS settings for a host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Trust {
-    /// Files of authorities beside the system's.
+    /// CA files to trust in addition to the system's.
     pub(super) authorities: Vec<PathBuf>,
-    /// A certificate and its key; `None`: both are in one file.
+    /// The client certificate and key. If the key is `None`, both are in one file.
     pub(super) identity: Option<(PathBuf, Option<PathBuf>)>,
     pub(super) anybody: bool,
 }
 
-/// Those to ask for images of a registry, in order; the registry itself is the last.
+/// Returns the hosts to try for a registry, in order. The registry itself is last.
 pub(super) fn of(folders: &[PathBuf], registry: &str) -> io::Result<Vec<Host>> {
     let names = names(registry);
     let found = folders.iter().flat_map(|folder| names.iter().map(move |name| folder.join(name)));
@@ -55,7 +56,7 @@ pub(super) fn of(folders: &[PathBuf], registry: &str) -> io::Result<Vec<Host>> {
     }
 }
 
-/// Names that the folder of a registry may have.
+/// Returns the possible directory names for a registry.
 fn names(registry: &str) -> Vec<String> {
     let port = registry.rsplit_once(':').filter(|(_, port)| port.bytes().all(|byte| byte.is_ascii_digit()));
     let with_port = port.map(|(host, port)| format!("{host}_{port}_"));
@@ -64,7 +65,7 @@ fn names(registry: &str) -> Vec<String> {
 
 fn itself(registry: &str) -> Host {
     let host = if registry == DOCKER.0 { DOCKER.1 } else { registry };
-    // A registry of this machine speaks plain HTTP, as other runtimes take it too.
+    // As in other runtimes, a loopback registry uses plain HTTP.
     let scheme = if is_loopback(host) { "http" } else { "https" };
     Host { base: format!("{scheme}://{host}/v2"), resolves: true, pulls: true, ..Host::default() }
 }
@@ -91,7 +92,7 @@ fn host(address: &str, table: &dyn TableLike, folder: &Path) -> Result<Host, Str
     let whole = whole.trim_end_matches('/');
     let ready = is("override_path") || whole.ends_with("/v2");
     let base = if ready { whole.to_owned() } else { format!("{whole}/v2") };
-    base.parse::<http::Uri>().map_err(|_| format!("{address:?} is no address"))?;
+    base.parse::<http::Uri>().map_err(|_| format!("{address:?} is not a valid URL"))?;
     let can =
         |name: &str| table.get("capabilities").is_none_or(|all| texts(all).iter().any(|capability| capability == name));
     let file = |name: String| folder.join(name);
@@ -117,7 +118,7 @@ fn host(address: &str, table: &dyn TableLike, folder: &Path) -> Result<Host, Str
     })
 }
 
-/// One text, or a list of them.
+/// Reads a string or a list of strings.
 fn texts(item: &Item) -> Vec<String> {
     let list = item.as_array().into_iter().flatten().filter_map(|one| one.as_str().map(str::to_owned));
     item.as_str().map(str::to_owned).into_iter().chain(list).collect()
@@ -125,14 +126,14 @@ fn texts(item: &Item) -> Vec<String> {
 
 fn headers(table: &dyn TableLike) -> Result<Vec<(HeaderName, HeaderValue)>, String> {
     let header = |(name, values): (&str, &Item)| {
-        let name = HeaderName::try_from(name).map_err(|_| format!("{name:?} is no header"))?;
-        let value = |value: String| HeaderValue::try_from(value).map_err(|_| format!("header {name}: not a text"));
+        let name = HeaderName::try_from(name).map_err(|_| format!("{name:?} is not a valid header name"))?;
+        let value = |value: String| HeaderValue::try_from(value).map_err(|_| format!("header {name}: invalid value"));
         texts(values).into_iter().map(|text| Ok((name.clone(), value(text)?))).collect::<Result<Vec<_>, String>>()
     };
     Ok(table.iter().map(header).collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect())
 }
 
-/// Docker's way: authorities are `*.crt`, a client is `*.cert` and `*.key`.
+/// Reads Docker's layout: CAs are `*.crt`, and a client certificate is `*.cert` with `*.key`.
 fn docker(folder: &Path) -> io::Result<Trust> {
     let mut trust = Trust::default();
     for entry in fs::read_dir(folder)? {
@@ -152,10 +153,10 @@ mod tests {
     use super::*;
 
     fn check(files: &[(&str, &str)], registry: &str, expect: &[&str]) -> Vec<Host> {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         for (name, text) in files {
             let path = dir.path().join(name);
-            fs::create_dir_all(path.parent().expect("a folder")).expect("makes it");
+            fs::create_dir_all(path.parent().expect("a directory")).expect("creates the directory");
             fs::write(path, text).expect("writes");
         }
         let found = of(&[dir.path().to_owned()], registry);
@@ -181,7 +182,7 @@ server = "https://docker.io"
 "#;
 
     #[test]
-    fn mirrors_come_first_in_their_order() {
+    fn mirrors_come_first_in_order() {
         let hosts = check(
             &[("docker.io/hosts.toml", MIRRORED)],
             "docker.io",
@@ -193,7 +194,7 @@ server = "https://docker.io"
     }
 
     #[test]
-    fn a_registry_is_found_by_its_folder() {
+    fn finds_registry_directory() {
         check(&[], "docker.io", &["https://registry-1.docker.io/v2"]);
         check(&[], "localhost:5000", &["http://localhost:5000/v2"]);
         let plain = [("a.test:5000/hosts.toml", "server = \"http://a.test:5000\"")];
@@ -206,7 +207,7 @@ server = "https://docker.io"
     }
 
     #[test]
-    fn a_file_that_cannot_be_read_is_named() {
+    fn parse_error_names_the_file() {
         let bad = [("a.test/hosts.toml", "server = ")];
         check(&bad, "a.test", &["hosts.toml: string values must be quoted, expected literal string"]);
     }

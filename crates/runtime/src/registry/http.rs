@@ -1,6 +1,6 @@
-//! One request, with its redirections. Main type: [`Http`].
+//! A minimal HTTP client that follows redirects.
 //!
-//! A connection per request: a pull makes a handful.
+//! It opens one connection per request, because a pull needs only a few.
 
 use std::{
     io,
@@ -32,26 +32,26 @@ use tower::Service;
 
 use super::{hosts::Trust, tls};
 
-/// How long a connection, and the head of an answer, may take.
+/// The timeout for connecting and receiving the response headers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Redirections that are followed.
+/// Maximum redirects followed.
 const REDIRECTS_MAX: usize = 10;
 
 const USER_AGENT: &str = concat!("mesh/", env!("CARGO_PKG_VERSION"));
 
-/// Read once: the system's list is long.
+/// The system's CA certificates, loaded once because the list is long.
 static ROOTS: LazyLock<RootCertStore> = LazyLock::new(|| {
     let mut roots = RootCertStore::empty();
-    // A certificate that cannot be read is one that vouches for nobody.
+    // Certificates that cannot be parsed are skipped.
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     roots
 });
 
-/// `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`, as this process was given them.
+/// `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY` from this process's environment.
 static PROXIES: LazyLock<Matcher> = LazyLock::new(Matcher::from_env);
 
-/// Makes requests as this machine is set up: by its proxies, believing the authorities that it believes. Cheap to make.
+/// An HTTP client that uses the host's proxies and CA certificates. It is cheap to create.
 pub struct Http {
     tls: TlsConnector,
     headers: Vec<(HeaderName, HeaderValue)>,
@@ -64,10 +64,10 @@ impl std::fmt::Debug for Http {
 }
 
 impl Http {
-    /// For others than registries: believes these authorities (PEM) as well.
+    /// Creates a client for servers other than registries that also trusts the given PEM CA certificates.
     ///
     /// # Errors
-    /// Where there is something else in it.
+    /// Fails if the PEM is malformed.
     pub fn trusting(authorities: &str) -> io::Result<Self> {
         let more = CertificateDer::pem_slice_iter(authorities.as_bytes()).collect::<Result<Vec<_>, _>>();
         let mut roots = ROOTS.clone();
@@ -88,7 +88,7 @@ impl Http {
         self.ask(&Method::GET, uri, accept, who, 0).await
     }
 
-    /// Asks for what comes after so many bytes. Who asks is told to the first host only.
+    /// Sends a request for the content from byte offset `from`. Credentials are sent only to the original host.
     pub(super) async fn ask(
         &self,
         method: &Method,
@@ -111,20 +111,20 @@ impl Http {
             }
             uri = next;
         }
-        Err(io::Error::other(format!("more than {REDIRECTS_MAX} redirections")))
+        Err(io::Error::other(format!("more than {REDIRECTS_MAX} redirects")))
     }
 
-    /// Sends a form.
+    /// Posts a form.
     pub(super) async fn post(&self, uri: &Uri, form: String) -> io::Result<Response<Incoming>> {
         let request = Request::builder().method(Method::POST).uri(uri);
         let request = request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
         self.send(uri, request.body(Full::from(form)).map_err(io::Error::other)?).await
     }
 
-    /// Sends a request to where `uri` leads; returns when the answer begins. Follows no redirection.
+    /// Sends a request to `uri` and returns when the response headers arrive. It does not follow redirects.
     ///
     /// # Errors
-    /// Where there is none in time.
+    /// Fails if the connection fails or times out.
     pub async fn send(&self, uri: &Uri, mut request: Request<Full<Bytes>>) -> io::Result<Response<Incoming>> {
         let authority = uri.authority().ok_or_else(|| io::Error::other("no host"))?.to_string();
         let headers = request.headers_mut();
@@ -132,7 +132,7 @@ impl Http {
         headers.insert(header::USER_AGENT, HeaderValue::from_static(USER_AGENT));
         let (plain, proxy) = (uri.scheme_str() == Some("http"), PROXIES.intercept(uri));
         if let Some(proxy) = proxy.as_ref().filter(|_| plain) {
-            // Such a proxy reads the whole address.
+            // A plain HTTP proxy needs the absolute URL.
             let who = proxy.basic_auth().cloned();
             request.headers_mut().extend(who.map(|who| (header::PROXY_AUTHORIZATION, who)));
         } else {
@@ -155,14 +155,14 @@ impl Http {
         });
         answered
             .await
-            .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {ANSWER_TIMEOUT:?}")))?
+            .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, format!("no response within {ANSWER_TIMEOUT:?}")))?
     }
 }
 
-/// An answer's body, within a limit of size and time.
+/// Reads a response body with a size limit and a timeout.
 pub(super) async fn read(answer: Response<Incoming>, bytes_max: usize) -> io::Result<Vec<u8>> {
     let body = timeout(ANSWER_TIMEOUT, Limited::new(answer.into_body(), bytes_max).collect());
-    let body = body.await.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the answer does not end"))?;
+    let body = body.await.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "timed out reading the response body"))?;
     Ok(body.map_err(io::Error::other)?.to_bytes().to_vec())
 }
 
@@ -175,7 +175,7 @@ async fn connect(uri: &Uri, port: u16) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// A way through a proxy (RFC 9110, 9.3.6).
+/// Opens a CONNECT tunnel through a proxy (RFC 9110, 9.3.6).
 async fn tunnel(proxy: &Intercept, uri: &Uri) -> io::Result<TcpStream> {
     let mut tunnel = Tunnel::new(proxy.uri().clone(), HttpConnector::new());
     if let Some(who) = proxy.basic_auth() {
@@ -194,12 +194,12 @@ where
 {
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-    // Ends when the answer has been read or dropped.
+    // The task ends when the response has been read or dropped.
     tokio::spawn(connection);
     sender.send_request(request).await.map_err(io::Error::other)
 }
 
-/// Where an answer sends us; never from TLS to plain text.
+/// Returns a response's redirect target. A redirect from HTTPS to HTTP is an error.
 fn redirection(from: &Uri, answer: &Response<Incoming>) -> io::Result<Option<Uri>> {
     if !answer.status().is_redirection() {
         return Ok(None);
@@ -212,7 +212,7 @@ fn redirection(from: &Uri, answer: &Response<Incoming>) -> io::Result<Option<Uri
     }
 }
 
-/// A location is a whole address, or a path on the same host.
+/// Resolves a `Location`, which must be an absolute URL or an absolute path.
 fn resolve(from: &Uri, location: &str) -> Option<Uri> {
     if location.starts_with("http://") || location.starts_with("https://") {
         return location.parse().ok();
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn locations_are_whole_or_paths() {
+    fn resolves_absolute_urls_and_paths() {
         check("https://b.test/x?y=z", Some("https://b.test/x?y=z"));
         check("/x?y=z", Some("https://a.test:5000/x?y=z"));
         check("//b.test/x", None);

@@ -1,4 +1,4 @@
-//! Whom we believe to be a registry. Main function: [`config`].
+//! The TLS configuration for registries.
 
 use std::{io, path::Path, sync::Arc};
 
@@ -9,7 +9,7 @@ use rustls::{
 
 use super::hosts::Trust;
 
-/// What TLS goes by.
+/// Builds the TLS client configuration for a host.
 pub(super) fn config(system: &RootCertStore, trust: &Trust) -> io::Result<ClientConfig> {
     let mut roots = system.clone();
     for file in &trust.authorities {

@@ -1,4 +1,4 @@
-//! A containerd of the test's own, with its own root, state and socket. Main type: [`Host`].
+//! A private containerd for a test, with its own root, state directory and socket.
 
 use runtime::{ContainerRuntime, Containerd, ContainerdConfig};
 use std::{
@@ -9,13 +9,13 @@ use std::{
     time::Duration,
 };
 
-/// containerd takes 35 ms to start on a quiet machine.
+/// The startup timeout. containerd starts in 35 ms on an idle machine.
 pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How often we look whether it has started; it tells nobody.
+/// The polling interval, because containerd sends no readiness notification.
 pub(crate) const START_POLL: Duration = Duration::from_millis(20);
 
-/// A running containerd; its end removes all that it started.
+/// A running containerd. Dropping it removes everything that it started.
 pub(crate) struct Host {
     folder: tempfile::TempDir,
     containerd: Child,
@@ -28,7 +28,7 @@ impl Host {
             ["containerd", "runc", "busybox"].into_iter().filter(|name| find(name).is_none()).collect();
         assert!(missing.is_empty(), "this test needs {missing:?}");
         assert!(nix::unistd::geteuid().is_root(), "this test needs root to run containerd");
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a directory");
         let path = folder.path().display();
         let config = format!(
             "version = 2\nroot = \"{path}/root\"\nstate = \"{path}/state\"\n\
@@ -49,7 +49,7 @@ impl Host {
         let socket = host.socket();
         let up = async {
             while UnixStream::connect(&socket).is_err() {
-                // awaited: containerd tells nobody when it listens.
+                // awaited: containerd's socket, for which there is no readiness notification.
                 tokio::time::sleep(START_POLL).await;
             }
         };
@@ -65,11 +65,11 @@ impl Host {
         self.folder.path().join("c.sock")
     }
 
-    /// A client that knows nothing of others.
+    /// Creates an independent client.
     pub(crate) async fn connect(&self) -> Containerd {
         let config = ContainerdConfig {
             socket: self.socket(),
-            // The low-level runtime's own state is beside, by namespace.
+            // runc keeps its state outside the test directory, by namespace.
             namespace: format!("mesh-test-{}", std::process::id()),
             snapshotter: "overlayfs".into(),
             registries: vec![self.folder.path().join("certs.d")],
@@ -80,7 +80,7 @@ impl Host {
         Containerd::connect(config).await.expect("connects")
     }
 
-    /// Removes all containers and ends.
+    /// Removes all containers and stops containerd.
     pub(crate) async fn stop(self) {
         let client = self.connect().await;
         for sandbox in client.sandboxes().await.expect("lists") {
@@ -96,16 +96,16 @@ impl Drop for Host {
         if std::thread::panicking() {
             let log = fs::read_to_string(self.folder.path().join("containerd.log")).unwrap_or_default();
             let tail: Vec<&str> = log.lines().rev().take(30).collect();
-            eprintln!("containerd said, last first:\n{}", tail.join("\n"));
+            eprintln!("containerd's log, newest line first:\n{}", tail.join("\n"));
         }
         end_shims(self.folder.path());
-        // Left by the low-level runtime; empty unless a test failed.
+        // runc leaves this directory behind. It is empty unless a test failed.
         let _ = fs::remove_dir(format!("/run/containerd/runc/mesh-test-{}", std::process::id()));
         unmount(self.folder.path());
     }
 }
 
-/// A failed test leaves shims, which leave containers.
+/// Kills the shims that a failed test left behind.
 fn end_shims(folder: &Path) {
     let path = folder.display().to_string();
     for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
@@ -117,7 +117,7 @@ fn end_shims(folder: &Path) {
     }
 }
 
-/// Where containerd looks for shims: a test may have its own.
+/// Returns containerd's `PATH`, which starts with the test's own `bin` directory.
 fn host_path(folder: &Path) -> std::ffi::OsString {
     let known = std::env::var_os("PATH").unwrap_or_default();
     std::env::join_paths([folder.join("bin")].into_iter().chain(std::env::split_paths(&known))).expect("a search path")

@@ -1,4 +1,4 @@
-//! An image with busybox in it, written without any tool or registry.
+//! Builds a busybox image without any external tool or registry.
 
 use serde_json::json;
 use sha2::{Digest, Sha256};
@@ -7,23 +7,23 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Names under which busybox is called.
+/// The busybox applets to link.
 const PROGRAMS: &[&str] = &["sh", "sleep", "cat", "hostname", "ls", "id", "seq", "yes", "head", "dd", "usleep", "true"];
 
-/// An image's content.
+/// An image's blobs.
 pub(crate) struct Content {
     pub(crate) layer: Vec<u8>,
     pub(crate) config: Vec<u8>,
     pub(crate) manifest: Vec<u8>,
 }
 
-/// How its layer is packed.
+/// The layer's compression.
 pub(crate) enum Packing {
     Gzip,
     Zstd,
 }
 
-/// An image with busybox in it.
+/// Builds the busybox image.
 pub(crate) fn content(packing: &Packing) -> Content {
     let layer = layer();
     let config = json!({
@@ -46,10 +46,10 @@ pub(crate) fn content(packing: &Packing) -> Content {
     Content { layer: packed, config, manifest: manifest.to_string().into_bytes() }
 }
 
-/// The form of a manifest.
+/// The manifest's media type.
 pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 
-/// This machine, as images name it.
+/// Returns the OCI name of this host's architecture.
 pub(crate) fn architecture() -> &'static str {
     if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" }
 }
@@ -60,7 +60,7 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
     gzip.finish().expect("compresses")
 }
 
-/// A frame of blocks that are stored as they are (RFC 8878, 3.1.1).
+/// Builds a zstd frame of raw blocks (RFC 8878, 3.1.1).
 fn zstd(bytes: &[u8]) -> Vec<u8> {
     const BLOCK_BYTES_MAX: usize = 128 << 10;
     // No checksum, a window of 128 KiB.

@@ -1,7 +1,7 @@
-//! One suite for all runtimes, and what only real containers can show.
+//! The contract test suite for all runtimes, and tests that need real containers.
 //!
-//! The real ones need root, containerd, runc and busybox; `cargo xtask test` installs those. Without them the suite runs
-//! over the twin only, and says so.
+//! The real tests need root, containerd, runc and busybox, which `cargo xtask test` installs. Without them, only the
+//! fake runtime is tested and a notice is printed.
 
 mod fixture;
 mod image;
@@ -16,7 +16,7 @@ use runtime::{ContainerRuntime, ImageConfig, MemoryRuntime};
 use std::sync::Arc;
 
 #[tokio::test]
-async fn the_twin_keeps_the_contract() {
+async fn fake_runtime_satisfies_contract() {
     let twin = MemoryRuntime::default();
     twin.add_image("mesh.test/busybox:1", ImageConfig::default());
     suite::teach(&twin);
@@ -24,11 +24,11 @@ async fn the_twin_keeps_the_contract() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn containerd_keeps_the_contract() {
+async fn containerd_satisfies_contract() {
     let host = fixture::Host::start().await;
     let first = host.connect().await;
     first.import(&image::write(host.folder())).await.expect("imports");
-    // A second client has seen nothing of what the first does.
+    // The second client shares no state with the first.
     suite::all(Arc::new(first), Arc::new(host.connect().await)).await;
     host.stop().await;
 }

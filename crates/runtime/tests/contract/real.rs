@@ -1,4 +1,4 @@
-//! What only real containers and real processes show: logs, limits, namespaces.
+//! Tests that need real containers and processes: logs, limits and namespaces.
 
 use crate::{
     fixture::Host,
@@ -13,7 +13,7 @@ use runtime::{
 use std::{path::Path, sync::Arc, time::Duration};
 use tokio::io::AsyncReadExt;
 
-/// What a container prints while nobody is there: 1 MiB a second, for four seconds.
+/// A script that prints 1 MiB per second for four seconds.
 const CHATTY: &str =
     "i=0; while [ $i -lt 40 ]; do seq $((i*16384)) $((i*16384+16383)); usleep 100000; i=$((i+1)); done";
 const CHATTY_LINES: usize = 40 * 16384;
@@ -41,19 +41,19 @@ fn with_log(host: &Host, spec: ContainerSpec) -> ContainerSpec {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_line_is_lost_while_the_caller_is_gone() {
+async fn no_log_line_is_lost_while_client_is_gone() {
     let host = Host::start().await;
     let pod = pod(&host, "chatty").await;
     let spec = with_log(&host, pod.spec("chatty", &["/bin/sh", "-c", CHATTY]));
     let id = pod.run(&spec).await;
-    // Nobody of us is there until another client comes.
+    // No client is connected until the next one starts.
     drop(pod);
-    // awaited: nothing, the absence is the case.
+    // awaited: nothing; the test needs a period without a client.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let client: Arc<dyn ContainerRuntime> = Arc::new(host.connect().await);
     let watcher = LogWatcher::new().expect("inotify");
     let path = spec.log_path.expect("a log");
-    // A follower joins while it prints, crosses rotations, and ends with it.
+    // A follower joins while the container prints, crosses rotations, and ends with it.
     let follow = ReadOptions { follow: true, ..ReadOptions::default() };
     let (text, ended) = tokio::join!(read_all(&path, follow, &watcher), exit(&client, &id));
     assert_eq!(ended.code, Some(0));
@@ -70,7 +70,7 @@ async fn no_line_is_lost_while_the_caller_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn containers_have_the_pods_namespaces_and_their_own_limits() {
+async fn containers_share_pod_namespaces_with_own_limits() {
     let host = Host::start().await;
     let pod = pod(&host, "limits").await;
     let script = "hostname; id -u; id -g; id -G; echo $FROM_IMAGE $FROM_POD; ulimit -n; echo err >&2; ls -d /dev/shm/*";
@@ -105,13 +105,13 @@ async fn containers_have_the_pods_namespaces_and_their_own_limits() {
     assert_eq!(lines, [host_name.trim(), "33", "44", "44 7", "yes too", "512", "/dev/shm/shared"]);
     assert!(text.contains("err\n"));
     said(&pod, &writer, "echo x > /written").await;
-    let written = pod.runtime.written(&writer).await.expect("answers").expect("a folder");
-    assert_eq!(std::fs::read_to_string(written.join("written")).expect("what it wrote"), "x\n");
+    let written = pod.runtime.written(&writer).await.expect("answers").expect("a directory");
+    assert_eq!(std::fs::read_to_string(written.join("written")).expect("the written file"), "x\n");
     assert_eq!(pod.runtime.written(&ContainerId::from("none".to_owned())).await.expect("answers"), None);
     host.stop().await;
 }
 
-/// What a command in a container prints.
+/// Runs a script in a container and returns its output.
 pub(crate) async fn said(pod: &Pod, id: &ContainerId, script: &str) -> String {
     let command = ["/bin/sh", "-c", script].map(str::to_owned).to_vec();
     let mut ran = pod.runtime.exec(id, &ExecSpec { command, ..ExecSpec::default() }).await.expect("runs");
@@ -121,7 +121,7 @@ pub(crate) async fn said(pod: &Pod, id: &ContainerId, script: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn containers_see_each_others_processes_where_they_share_them() {
+async fn shared_pid_namespace_shows_all_processes() {
     let host = Host::start().await;
     let client = host.connect().await;
     client.import(&image::write(host.folder())).await.expect("imports");
@@ -131,7 +131,7 @@ async fn containers_see_each_others_processes_where_they_share_them() {
     let sandbox = runtime.run_sandbox(&wanted).await.expect("a sandbox");
     let pod = Pod { runtime: runtime.clone(), sandbox };
     let first = pod.run(&pod.spec("first", &["/bin/sleep", "1111"])).await;
-    // It leaves children behind when it ends.
+    // This container leaves orphaned children when it exits.
     let second = pod.run(&pod.spec("second", &["/bin/sh", "-c", "sleep 2222 & sleep 3333"])).await;
     let seen = "cat /proc/[0-9]*/cmdline | tr '\\0' ' '; grep -h ^Uid: /proc/1/status";
     let all = said(&pod, &first, seen).await;
@@ -145,7 +145,7 @@ async fn containers_see_each_others_processes_where_they_share_them() {
             .count(),
         3
     );
-    // An orphan that ends is buried.
+    // An orphan that exits is reaped.
     said(&pod, &first, "(sleep 0.01 &)").await;
     let orphans = "while grep -l '^State:.Z' /proc/[0-9]*/status 2>/dev/null; do usleep 1000; done; echo none";
     assert!(said(&pod, &first, orphans).await.ends_with("none\n"));
@@ -153,18 +153,18 @@ async fn containers_see_each_others_processes_where_they_share_them() {
     exit(&runtime, &second).await;
     let all = said(&pod, &first, seen).await;
     assert!(all.contains("sleep 1111") && !all.contains("sleep 2222"), "{all}");
-    // Its restarted caller finds it as it is; without its first process it is none, and can be made anew.
+    // A restarted client finds the sandbox. Without its init process it is not ready and can be recreated.
     let ready = |all: Vec<runtime::Sandbox>| all.iter().any(|one| one.id == pod.sandbox && one.ready);
     let again = host.connect().await;
     assert!(ready(again.sandboxes().await.expect("lists")));
     let held = host.folder().join("pods/sandboxes").join(pod.sandbox.as_str()).join("pause");
-    let number = std::fs::read_to_string(&held).expect("its number").parse().expect("a number");
-    nix::sys::signal::kill(nix::unistd::Pid::from_raw(number), nix::sys::signal::Signal::SIGKILL).expect("it lives");
-    // It holds this until it has ended.
-    std::fs::File::open(&held).and_then(|held| held.lock()).expect("it ends");
+    let number = std::fs::read_to_string(&held).expect("the PID file").parse().expect("a number");
+    nix::sys::signal::kill(nix::unistd::Pid::from_raw(number), nix::sys::signal::Signal::SIGKILL).expect("the init process is alive");
+    // The init process holds this lock until it exits.
+    std::fs::File::open(&held).and_then(|held| held.lock()).expect("the init process exits");
     assert!(!ready(again.sandboxes().await.expect("lists")));
     exit(&runtime, &first).await;
-    runtime.run_sandbox(&wanted).await.expect("made anew");
+    runtime.run_sandbox(&wanted).await.expect("the sandbox is recreated");
     assert!(ready(again.sandboxes().await.expect("lists")));
     let third = pod.run(&pod.spec("third", &["/bin/sleep", "4444"])).await;
     let all = said(&pod, &third, seen).await;
@@ -174,7 +174,7 @@ async fn containers_see_each_others_processes_where_they_share_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_container_joins_the_processes_of_another() {
+async fn container_joins_pid_namespace_of_another() {
     let host = Host::start().await;
     let pod = pod(&host, "beside").await;
     let target = pod.run(&pod.spec("target", &["/bin/sleep", "1111"])).await;
@@ -185,13 +185,13 @@ async fn a_container_joins_the_processes_of_another() {
     pod.runtime.stop(&target, Duration::ZERO).await.expect("stops");
     exit(&pod.runtime, &target).await;
     let late = pod.runtime.create(&beside("late")).await;
-    assert!(matches!(late, Err(RuntimeError::Conflict { state: "does not run", .. })), "{late:?}");
+    assert!(matches!(late, Err(RuntimeError::Conflict { state: "is not running", .. })), "{late:?}");
     pod.end().await;
     host.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_terminal_is_one() {
+async fn exec_gets_a_real_terminal() {
     let host = Host::start().await;
     let pod = pod(&host, "terminal").await;
     let id = pod.run(&pod.spec("web", &["/bin/sleep", "60"])).await;
@@ -202,20 +202,20 @@ async fn a_terminal_is_one() {
     shell.stdout.read_to_string(&mut output).await.expect("reads");
     assert_eq!(output, "it is\r\n");
     assert!(shell.stderr.is_none());
-    // A command whose asker goes is killed.
+    // A command is killed when its caller goes away.
     let command = ["/bin/sleep", "600"].map(str::to_owned).to_vec();
     let sleeping = pod.runtime.exec(&id, &ExecSpec { command, ..ExecSpec::default() }).await.expect("runs");
     let mut stdout = sleeping.stdout;
     drop(sleeping.exit);
     let ended = tokio::time::timeout(Duration::from_secs(30), stdout.read_to_end(&mut Vec::new())).await;
-    assert_eq!(ended.expect("it is killed").expect("reads"), 0);
+    assert_eq!(ended.expect("the command is killed").expect("reads"), 0);
     let all = pod.runtime.containers().await.expect("lists");
     assert!(all.iter().all(|container| matches!(container.state, ContainerState::Running { .. })));
     host.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_may_ask_for_another_program_in_place_of_runc() {
+async fn pod_can_use_another_oci_runtime() {
     use std::{fs, os::unix::fs::PermissionsExt};
     let host = Host::start().await;
     let (program, ran) = (host.folder().join("other-runc"), host.folder().join("ran"));
@@ -231,13 +231,13 @@ async fn a_pod_may_ask_for_another_program_in_place_of_runc() {
     let client = host.connect().await;
     client.import(&image::write(host.folder())).await.expect("imports");
     let spec = |handler: &str| SandboxSpec { handler: handler.into(), ..crate::suite::sandbox_spec(handler) };
-    let refused = client.run_sandbox(&spec("none")).await.expect_err("there is none").to_string();
+    let refused = client.run_sandbox(&spec("none")).await.expect_err("the handler does not exist").to_string();
     assert!(refused.contains("no runtime for \"none\" is configured: install its shim"), "{refused}");
     let sandbox = client.run_sandbox(&spec("other")).await.expect("a sandbox");
     let pod = Pod { runtime: Arc::new(client.clone()), sandbox };
     let id = pod.run(&pod.spec("c", &["/bin/sh", "-c", "exit 4"])).await;
     assert_eq!(exit(&pod.runtime, &id).await.code, Some(4));
     pod.end().await;
-    assert!(fs::read_to_string(&ran).expect("it ran").contains("create"));
+    assert!(fs::read_to_string(&ran).expect("the runtime was invoked").contains("create"));
     host.stop().await;
 }

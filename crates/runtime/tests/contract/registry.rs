@@ -1,5 +1,4 @@
-//! A registry of the test's own: Debian's `docker-registry` on loopback, and a pusher that speaks just enough HTTP.
-//! Main type: [`Registry`].
+//! A private test registry: Debian's `docker-registry` on loopback, with a minimal HTTP client for pushing.
 
 use crate::{
     fixture::{START_POLL, START_TIMEOUT, find},
@@ -14,11 +13,11 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-/// Who may have what is private; the second is the first's hash.
+/// The credentials of the private registry, and the password's hash.
 const USER: &str = "mesh";
 const PASSWORD: &str = "secret";
 const PASSWORD_HASH: &str = "$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a";
-/// Both, as HTTP says them.
+/// The same credentials as an `Authorization` header value.
 const BASIC: &str = "Basic bWVzaDpzZWNyZXQ=";
 
 /// A running registry.
@@ -33,8 +32,8 @@ impl Registry {
     pub(crate) async fn start(folder: &Path, private: bool) -> Self {
         assert!(find("docker-registry").is_some(), "this test needs docker-registry");
         let folder = folder.join(format!("registry-{private}"));
-        fs::create_dir_all(&folder).expect("a folder");
-        // Free now; taken by nobody else until the registry has it, or the test fails.
+        fs::create_dir_all(&folder).expect("a directory");
+        // The port is free now. If another process takes it first, the test fails.
         let address = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port").to_string();
         let mut config = format!(
             "version: 0.1\nlog: {{level: error}}\nstorage: {{filesystem: {{rootdirectory: {0}/data}}}}\nhttp: {{addr: {address}}}\n",
@@ -53,15 +52,15 @@ impl Registry {
             .stdout(Stdio::null())
             .stderr(log)
             .spawn()
-            .expect("it starts");
+            .expect("the registry starts");
         let registry = Self { process, address, private };
         let up = async {
             while TcpStream::connect(&registry.address).is_err() {
-                // awaited: it tells nobody when it listens.
+                // awaited: the registry's port, for which there is no readiness notification.
                 tokio::time::sleep(START_POLL).await;
             }
         };
-        tokio::time::timeout(START_TIMEOUT, up).await.expect("it listens");
+        tokio::time::timeout(START_TIMEOUT, up).await.expect("the registry listens");
         registry
     }
 
@@ -69,12 +68,12 @@ impl Registry {
         &self.address
     }
 
-    /// Pushes busybox, and returns its manifest's digest.
+    /// Pushes the busybox image and returns its manifest digest.
     pub(crate) fn push(&self, repository: &str, tag: &str, packing: &Packing) -> String {
         let Content { layer, config, manifest } = content(packing);
         for blob in [&layer, &config] {
             let started = self.ask("POST", &format!("/v2/{repository}/blobs/uploads/"), "", &[]);
-            let location = started.lines().find_map(|line| line.strip_prefix("Location: ")).expect("a place").trim();
+            let location = started.lines().find_map(|line| line.strip_prefix("Location: ")).expect("a Location header").trim();
             let path = location.split_once(&self.address).map_or(location, |(_, path)| path);
             let stored = self.ask("PUT", &format!("{path}&digest={}", digest(blob)), "application/octet-stream", blob);
             assert!(stored.starts_with("HTTP/1.1 201"), "{stored}");
@@ -83,7 +82,7 @@ impl Registry {
         digest(&manifest)
     }
 
-    /// Pushes an index that says what a manifest of the same repository is for.
+    /// Pushes an index that assigns platforms to a manifest in the same repository.
     pub(crate) fn push_index(&self, repository: &str, tag: &str, is_for_us: bool) {
         let Content { manifest, .. } = image::content(&Packing::Gzip);
         let mut ours = descriptor(MANIFEST, &manifest);
@@ -123,7 +122,7 @@ impl Drop for Registry {
     }
 }
 
-/// Who may have what is private.
+/// Returns the credentials of the private registry.
 pub(crate) fn credentials() -> runtime::Credentials {
     runtime::Credentials { username: USER.into(), password: PASSWORD.into(), identity_token: None }
 }

@@ -1,4 +1,5 @@
-//! Pods whose shim wants a container for the sandbox, as gVisor's and Kata's do. runc's own, under another name, stands for them.
+//! Tests of shims that need a sandbox container, like gVisor's and Kata's. The runc shim under another name stands in
+//! for them.
 
 use std::{fs, os::unix::fs::symlink, path::Path, sync::Arc, time::Duration};
 
@@ -16,9 +17,9 @@ const NAMED: &str =
 
 async fn pod(host: &Host, shared_pid: bool) -> Pod {
     let bin = host.folder().join("bin");
-    fs::create_dir_all(&bin).expect("a folder");
-    // Made once for both.
-    let _ = symlink(find("containerd-shim-runc-v2").expect("containerd has it"), bin.join("containerd-shim-boxed-v1"));
+    fs::create_dir_all(&bin).expect("a directory");
+    // The symlink may exist from an earlier call.
+    let _ = symlink(find("containerd-shim-runc-v2").expect("containerd ships the runc shim"), bin.join("containerd-shim-boxed-v1"));
     let config = host.folder().join("config.toml");
     let known = fs::read_to_string(&config).expect("reads");
     if !known.contains(NAMED) {
@@ -29,7 +30,7 @@ async fn pod(host: &Host, shared_pid: bool) -> Pod {
     let mut spec = SandboxSpec { handler: "boxed".into(), ..sandbox_spec(&format!("boxed-{shared_pid}")) };
     spec.namespaces.shared_pid = shared_pid;
     let sandbox = client.run_sandbox(&spec).await.expect("a sandbox");
-    assert_eq!(client.run_sandbox(&spec).await.expect("the same"), sandbox);
+    assert_eq!(client.run_sandbox(&spec).await.expect("the same sandbox"), sandbox);
     Pod { runtime: Arc::new(client), sandbox }
 }
 
@@ -38,16 +39,16 @@ fn logged(host: &Host, pod: &Pod, name: &str, script: &str) -> ContainerSpec {
     ContainerSpec { log_path: Some(path), ..pod.spec(name, &["/bin/sh", "-c", script]) }
 }
 
-/// Waits for the line: the logger writes what it was sent.
+/// Waits until the log contains `text`.
 async fn has_logged(path: &Path, words: &str) {
     while !fs::read_to_string(path).unwrap_or_default().contains(words) {
-        // awaited: a logger tells nobody what it has written.
+        // awaited: the log file, because the logger sends no notification.
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_shim_gets_the_sandbox_that_it_knows() {
+async fn shim_gets_a_sandbox_container() {
     let host = Host::start().await;
     for shared_pid in [false, true] {
         let pod = pod(&host, shared_pid).await;
@@ -62,7 +63,8 @@ async fn a_shim_gets_the_sandbox_that_it_knows() {
         has_logged(&terminal.log_path.expect("a log"), "stdout F /dev/").await;
         let seen = said(&pod, &long, "cat /proc/1/cmdline").await;
         assert_eq!(seen.starts_with("/pause"), shared_pid, "{seen}");
-        // Another client finds it as it is. With its first process goes the kernel that it stands for.
+        // Another client finds the sandbox. It stops being ready when its init process, which stands in for the sandbox
+        // kernel, exits.
         let again = host.connect().await;
         let is_ready = async || {
             let all = again.sandboxes().await.expect("lists");

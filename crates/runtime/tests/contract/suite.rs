@@ -1,4 +1,5 @@
-//! What every runtime promises. Each case has a pod of its own; the observer is a second client that saw none of it.
+//! The contract that every runtime must satisfy. Each case uses its own pod. The observer is a second, independent
+//! client.
 
 use futures::StreamExt;
 use runtime::{
@@ -8,24 +9,24 @@ use runtime::{
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 
-/// What the tests run, and what the twin does for it.
+/// The commands that the tests run.
 const EXIT_3: &[&str] = &["/bin/sh", "-c", "exit 3"];
 const FOREVER: &[&str] = &["/bin/sh", "-c", "trap 'exit 5' TERM; > /ready; while true; do sleep 0.1; done"];
 const STUBBORN: &[&str] = &["/bin/sh", "-c", "trap '' TERM; > /ready; while true; do sleep 0.1; done"];
-/// Ends when one of those two has set its trap: before, a first process ignores signals.
+/// Exits once one of the two commands above has set its trap. Before that, an init process ignores signals.
 const UNTIL_READY: &[&str] = &["/bin/sh", "-c", "until [ -e /ready ]; do usleep 10000; done"];
 const HUNGRY: &[&str] = &["/bin/sh", "-c", "x=xxxxxxxxxxxxxxxx; while true; do x=$x$x; done"];
 const MISSING: &[&str] = &["/bin/no-such-program"];
 const HELLO: &[&str] = &["/bin/sh", "-c", "echo hello; exit 4"];
 const CAT: &[&str] = &["/bin/cat"];
 
-/// Longer than any container needs to end by itself; a suite that hangs fails by it.
+/// A timeout longer than any container needs to exit, so that a hanging suite fails.
 const LONG: Duration = Duration::from_secs(60);
 
-/// Long enough for a shell to set its trap, on a busy machine.
+/// Long enough for a shell to set its trap on a busy machine.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// Makes the twin do what the shell does.
+/// Configures the fake runtime to behave like the shell commands.
 pub(crate) fn teach(twin: &MemoryRuntime) {
     let default = Program::default;
     twin.teach(EXIT_3, Program { exits: Some(3), ..default() });
@@ -39,9 +40,9 @@ pub(crate) fn teach(twin: &MemoryRuntime) {
 
 type Runtime = Arc<dyn ContainerRuntime>;
 
-/// All cases, one after the other.
+/// Runs all cases in sequence.
 pub(crate) async fn all(runtime: Runtime, observer: Runtime) {
-    eprintln!("a runtime under test: {runtime:?}");
+    eprintln!("runtime under test: {runtime:?}");
     images_are_found_by_any_name(&runtime).await;
     everything_may_be_repeated(&runtime).await;
     exit_codes_are_kept(&runtime, &observer).await;
@@ -113,10 +114,10 @@ impl Pod {
 
 async fn container(runtime: &Runtime, id: &ContainerId) -> Container {
     let all = runtime.containers().await.expect("lists");
-    all.into_iter().find(|container| container.id == *id).expect("it is listed")
+    all.into_iter().find(|container| container.id == *id).expect("the container is listed")
 }
 
-/// Waits for the news that a container has ended.
+/// Waits for a container to exit, using runtime events.
 pub(crate) async fn exit(runtime: &Runtime, id: &ContainerId) -> Exit {
     let mut events = runtime.events().await.expect("events");
     let ended = async {
@@ -124,19 +125,19 @@ pub(crate) async fn exit(runtime: &Runtime, id: &ContainerId) -> Exit {
             if let ContainerState::Exited(exit) = container(runtime, id).await.state {
                 return exit;
             }
-            events.next().await.expect("events go on");
+            events.next().await.expect("the event stream stays open");
         }
     };
-    tokio::time::timeout(LONG, ended).await.expect("it ends")
+    tokio::time::timeout(LONG, ended).await.expect("the container exits")
 }
 
 async fn images_are_found_by_any_name(runtime: &Runtime) {
-    let found = runtime.image("mesh.test/busybox:1").await.expect("answers").expect("it is there");
+    let found = runtime.image("mesh.test/busybox:1").await.expect("answers").expect("the image exists");
     assert_eq!(found.reference, "mesh.test/busybox:1");
     assert!(runtime.images().await.expect("lists").contains(&found));
     assert_eq!(runtime.image("mesh.test/other").await.expect("answers"), None);
     assert!(matches!(runtime.image("Not A Name").await, Err(RuntimeError::Invalid { field: "image", .. })));
-    runtime.remove_image("mesh.test/other").await.expect("what is gone is not missed");
+    runtime.remove_image("mesh.test/other").await.expect("removing a missing image succeeds");
 }
 
 async fn everything_may_be_repeated(runtime: &Runtime) {
@@ -152,7 +153,7 @@ async fn everything_may_be_repeated(runtime: &Runtime) {
     for _ in 0..2 {
         runtime.remove(&id).await.expect("removes");
     }
-    runtime.stop(&id, LONG).await.expect("what is gone is not missed");
+    runtime.stop(&id, LONG).await.expect("stopping a missing container succeeds");
     assert!(matches!(runtime.start(&id).await, Err(RuntimeError::NotFound { .. })));
     for _ in 0..2 {
         runtime.stop_sandbox(&pod.sandbox).await.expect("stops");
@@ -167,7 +168,7 @@ async fn exit_codes_are_kept(runtime: &Runtime, observer: &Runtime) {
     let seen = exit(runtime, &id).await;
     assert_eq!((seen.code, seen.oom_killed, &seen.message), (Some(3), false, &None));
     assert!(seen.finished_at >= seen.started_at);
-    runtime.start(&id).await.expect("one that ran is left as it is");
+    runtime.start(&id).await.expect("starting an exited container does nothing");
     assert_eq!(exit(observer, &id).await, seen);
     pod.end().await;
 }
@@ -219,7 +220,7 @@ async fn a_new_client_finds_everything(runtime: &Runtime, observer: &Runtime) {
     let made = runtime.create(&made).await.expect("a container");
     let running = pod.run(&running).await;
     let sandboxes = observer.sandboxes().await.expect("lists");
-    let sandbox = sandboxes.iter().find(|sandbox| sandbox.id == pod.sandbox).expect("it is listed");
+    let sandbox = sandboxes.iter().find(|sandbox| sandbox.id == pod.sandbox).expect("the sandbox is listed");
     let spec = sandbox_spec("adopted");
     assert_eq!((&sandbox.pod, sandbox.ready, &sandbox.labels), (&spec.pod, true, &spec.labels));
     assert_eq!(container(observer, &made).await.state, ContainerState::Created);
@@ -236,7 +237,7 @@ async fn a_new_client_finds_everything(runtime: &Runtime, observer: &Runtime) {
     assert_eq!(found.labels.get("spec").map(String::as_str), Some("1234"));
     assert_eq!(found.image, "mesh.test/busybox:1");
     pod.until_ready(&running).await;
-    observer.stop(&running, LONG).await.expect("stops what another started");
+    observer.stop(&running, LONG).await.expect("another client can stop the container");
     assert_eq!(exit(runtime, &running).await.code, Some(5));
     pod.end().await;
 }
@@ -251,8 +252,8 @@ async fn commands_run_in_containers(runtime: &Runtime) {
     hello.stdout.read_to_string(&mut output).await.expect("reads");
     assert_eq!((output.as_str(), hello.exit.await.expect("ends")), ("hello\n", 4));
     let mut cat = runtime.exec(&id, &ExecSpec { command: command(CAT), stdin: true, tty: false }).await.expect("runs");
-    let mut input = cat.stdin.take().expect("its input");
-    // More than the streams hold at once.
+    let mut input = cat.stdin.take().expect("stdin");
+    // More data than the stream buffers hold.
     let text = "0123456789abcdef".repeat(32 * 1024);
     let copied = text.clone();
     let writing = tokio::spawn(async move {
@@ -272,7 +273,7 @@ async fn commands_run_in_containers(runtime: &Runtime) {
     pod.end().await;
 }
 
-/// Reads until the word has come: before it may come what was said to who left.
+/// Reads until `word` appears. Output meant for an earlier client may precede it.
 async fn hears(stream: &mut (impl AsyncRead + Unpin), word: &str) {
     let mut heard = Vec::new();
     while !heard.windows(word.len()).any(|part| part == word.as_bytes()) {
@@ -282,7 +283,7 @@ async fn hears(stream: &mut (impl AsyncRead + Unpin), word: &str) {
 
 async fn people_join_a_container(runtime: &Runtime) {
     let pod = Pod::new(runtime, "joined").await;
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let log_path = |name: &str| Some(folder.path().join(name).join("0.log"));
     for tty in [false, true] {
         let name = format!("cat-{tty}");
@@ -290,16 +291,16 @@ async fn people_join_a_container(runtime: &Runtime) {
             ContainerSpec { stdin: true, stdin_once: !tty, tty, log_path: log_path(&name), ..pod.spec(&name, CAT) };
         let id = pod.run(&spec).await;
         for word in ["one", "two"] {
-            // Whoever goes leaves it running, unless it ends with him.
+            // A client that detaches leaves the container running, unless `stdin_once` is set.
             let mut joined = runtime.attach(&id, true).await.expect("joins");
-            let mut stdin = joined.stdin.take().expect("an input");
+            let mut stdin = joined.stdin.take().expect("stdin");
             stdin.write_all(format!("{word}\n").as_bytes()).await.expect("writes");
             assert_eq!(joined.stderr.is_none(), tty || runtime.version().await.expect("a version").name == "memory");
             if tty {
                 hears(&mut joined.stdout, word).await;
                 joined.control.resize(runtime::TerminalSize { width: 80, height: 25 }).await.expect("resizes");
             } else {
-                // It ends at once: its last words come all the same.
+                // The container exits immediately, but its last output still arrives.
                 stdin.shutdown().await.expect("ends");
                 let mut heard = String::new();
                 joined.stdout.read_to_string(&mut heard).await.expect("hears");
@@ -311,19 +312,19 @@ async fn people_join_a_container(runtime: &Runtime) {
             runtime.stop(&id, Duration::ZERO).await.expect("stops");
         }
         exit(runtime, &id).await;
-        let late = runtime.attach(&id, false).await.expect_err("it has ended");
+        let late = runtime.attach(&id, false).await.expect_err("the container has exited");
         assert!(matches!(late, RuntimeError::Conflict { .. }), "{late:?}");
     }
     let left = ContainerSpec { stdin: true, log_path: log_path("left"), ..pod.spec("left", CAT) };
     let left = pod.run(&left).await;
     for word in ["one", "two"] {
         let mut joined = runtime.attach(&left, true).await.expect("joins");
-        let mut stdin = joined.stdin.take().expect("an input");
+        let mut stdin = joined.stdin.take().expect("stdin");
         stdin.write_all(format!("{word}\n").as_bytes()).await.expect("writes");
         hears(&mut joined.stdout, word).await;
         stdin.shutdown().await.expect("ends");
-        let ended = tokio::time::timeout(LONG, joined.exit).await.expect("it ends with its input");
-        assert_eq!(ended.expect("ends well"), 0, "and the container is there for the next");
+        let ended = tokio::time::timeout(LONG, joined.exit).await.expect("the attachment ends with its input");
+        assert_eq!(ended.expect("the attachment ends without an error"), 0, "the container stays available for the next client");
     }
     runtime.stop(&left, Duration::ZERO).await.expect("stops");
     let deaf = pod.run(&ContainerSpec { log_path: log_path("deaf"), ..pod.spec("deaf", FOREVER) }).await;
@@ -338,9 +339,9 @@ async fn news_of_containers_come(runtime: &Runtime) {
     let id = runtime.create(&pod.spec("three", EXIT_3)).await.expect("a container");
     let mut events = runtime.events().await.expect("events");
     runtime.start(&id).await.expect("starts");
-    // Start and exit.
+    // One event for the start and one for the exit.
     for _ in 0..2 {
-        let event = tokio::time::timeout(LONG, events.next()).await.expect("news").expect("events go on");
+        let event = tokio::time::timeout(LONG, events.next()).await.expect("news").expect("the event stream stays open");
         assert_eq!(event.container, id);
     }
     pod.end().await;

@@ -1,5 +1,7 @@
-//! Pods with users of their own: root within is nobody without, and files look as they do to other pods.
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/user-namespaces/>.
+//! Tests of user namespaces: root in the pod is unprivileged on the host, and file ownership looks the same as in other
+//! pods.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/user-namespaces/>.
 
 use std::{
     fs::{self, Permissions},
@@ -18,17 +20,17 @@ use crate::{
     suite::{Pod, exit, sandbox_spec},
 };
 
-/// Root of the pod's users, as the host counts.
+/// The host ID of the pod's root user.
 const ROOT: u32 = 7 << 16;
 
-/// What is asked of the pod's own namespaces: its name, its kernel settings, its memory.
+/// A script that checks the pod's namespaces: its ID map, hostname, sysctls and shared memory.
 const WITHIN: &str =
     "cat /proc/self/uid_map; hostname; cat /proc/sys/net/core/somaxconn; echo x > /dev/shm/x && ls -ln /dev/shm/x";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn root_of_a_pod_is_nobody_on_its_host() {
+async fn pod_root_is_unprivileged_on_host() {
     let host = Host::start().await;
-    // The low-level runtime comes here as the pod's root.
+    // The OCI runtime accesses this directory as the pod's root user.
     fs::set_permissions(host.folder(), Permissions::from_mode(0o711)).expect("changes");
     let client = host.connect().await;
     client.import(&image::write(host.folder())).await.expect("imports");
@@ -37,7 +39,7 @@ async fn root_of_a_pod_is_nobody_on_its_host() {
         let name = format!("users-{shared_pid}");
         let at = |what: &str| host.folder().join(format!("{name}-{what}"));
         let users = Users { path: at("namespace"), first: ROOT, count: 1 << 16 };
-        let held = client.own_network(&users).await.expect("they are made");
+        let held = client.own_network(&users).await.expect("the namespaces are created");
         fs::write(at("net"), "").expect("writes");
         let bind = |from: PathBuf, to: PathBuf| mount(Some(&from), &to, None::<&str>, MsFlags::MS_BIND, None::<&str>);
         bind(held.namespace("net"), at("net")).expect("mounts");
@@ -55,7 +57,7 @@ async fn root_of_a_pod_is_nobody_on_its_host() {
 }
 
 async fn files_look_as_to_others(pod: &Pod, host: &Host, volume: PathBuf) {
-    fs::create_dir(&volume).expect("a folder");
+    fs::create_dir(&volume).expect("a directory");
     for (name, user) in [("secret", 0), ("of-web", 33)] {
         fs::write(volume.join(name), name).expect("writes");
         fs::set_permissions(volume.join(name), Permissions::from_mode(0o600)).expect("changes");
@@ -69,9 +71,9 @@ async fn files_look_as_to_others(pod: &Pod, host: &Host, volume: PathBuf) {
         read_only,
         ..Mount::default()
     };
-    // As Secrets are: in memory, where much is forbidden.
+    // Like a Secret volume: a tmpfs with restrictive flags.
     let memory = volume.with_extension("memory");
-    fs::create_dir(&memory).expect("a folder");
+    fs::create_dir(&memory).expect("a directory");
     mount(Some("tmpfs"), &memory, Some("tmpfs"), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, None::<&str>).expect("mounts");
     fs::write(memory.join("token"), "token").expect("writes");
     let script =
@@ -88,16 +90,16 @@ async fn files_look_as_to_others(pod: &Pod, host: &Host, volume: PathBuf) {
     let seen = said(pod, &id, "busybox stat -c %u:%a:%n /volume/* /bin/busybox /etc/hosts; echo x > /volume/new").await;
     assert_eq!(seen, "33:600:/volume/of-web\n0:600:/volume/secret\n0:755:/bin/busybox\n0:644:/etc/hosts\n");
     said(pod, &id, "busybox chown 5:6 /volume/new; echo x > /same/refused").await;
-    let written = fs::metadata(volume.join("new")).expect("it wrote");
+    let written = fs::metadata(volume.join("new")).expect("the container wrote the file");
     assert_eq!((written.uid(), written.gid()), (5, 6));
     assert!(!volume.join("refused").exists());
     let all = pod.runtime.containers().await.expect("lists");
-    let ContainerState::Running { pid, .. } = all.iter().find(|one| one.id == id).expect("it runs").state else {
+    let ContainerState::Running { pid, .. } = all.iter().find(|one| one.id == id).expect("the container is running").state else {
         panic!("{all:?}")
     };
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the container is running");
     assert!(status.contains(&format!("\nUid:\t{ROOT}\t{ROOT}\t")), "{status}");
-    // As nobody special within, too; and its output is its own.
+    // Repeat as a non-root user in the pod, who must also be able to write to stdout.
     let mut other =
         pod.spec("web", &["/bin/sh", "-c", "cat /volume/of-web > /dev/stdout && test $(id -u) = 33 && exit 9"]);
     other.security.user = None;

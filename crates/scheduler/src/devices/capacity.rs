@@ -1,4 +1,4 @@
-//! How much claims take of devices that several may share. Main type: [`Capacity`].
+//! Consumable capacity of shared devices.
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#consumable-capacity>.
 
 use std::collections::BTreeMap;
@@ -9,10 +9,10 @@ use serde_json::Value;
 
 use super::slice::{Device, qualified};
 
-/// Amounts by the name of a capacity with its domain.
+/// Amounts by fully qualified capacity name.
 pub(super) type Consumed = BTreeMap<String, Quantity>;
 
-/// A quantity as it is stored; what is none counts as nothing: the API lets none in.
+/// A stored quantity. An invalid one, which the API rejects anyway, counts as zero.
 #[derive(Clone, Debug)]
 pub(super) struct Amount(pub(super) Quantity);
 
@@ -29,13 +29,13 @@ impl<'de> Deserialize<'de> for Amount {
     }
 }
 
-/// How much there is of something, and how it may be asked for.
+/// A device capacity and its request policy.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Capacity {
     pub(super) value: Amount,
     request_policy: Option<Policy>,
-    /// Its name as the driver writes it.
+    /// The capacity's name as the driver published it.
     #[serde(skip)]
     pub(super) written: String,
 }
@@ -57,7 +57,7 @@ struct Range {
 }
 
 impl Capacity {
-    /// What is taken where so much is asked for; `None`: it is not given so.
+    /// Returns the amount that a request consumes, or `None` if the policy does not allow it.
     fn taken(&self, asked: Option<&Quantity>) -> Option<Quantity> {
         let Some(policy) = &self.request_policy else {
             return Some(asked.unwrap_or(&self.value.0).clone());
@@ -69,7 +69,7 @@ impl Capacity {
 }
 
 impl Policy {
-    /// The least that is given and is as much as is asked for.
+    /// Rounds a request up to the next valid amount.
     fn rounded(&self, asked: &Quantity) -> Quantity {
         if let Some(range) = &self.valid_range
             && let Some(Amount(min)) = &range.min
@@ -98,7 +98,7 @@ impl Policy {
     }
 }
 
-/// What a request takes of a device, beside what is taken already; `None` where that is not to be had.
+/// Returns what a request consumes of a device, or `None` if too little capacity remains.
 pub(super) fn share<'a>(
     device: &Device,
     driver: &str,
@@ -117,7 +117,7 @@ pub(super) fn share<'a>(
     device.capacity.iter().map(take).collect()
 }
 
-/// Adds to what is consumed, or takes it away.
+/// Adds or subtracts consumed capacity.
 pub(super) fn add(to: &mut Consumed, more: &Consumed, there: bool) {
     for (name, amount) in more {
         let sum = to.entry(name.clone()).or_insert_with(|| Amount::default().0);

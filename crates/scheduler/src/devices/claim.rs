@@ -1,4 +1,4 @@
-//! What a claim asks for, and what it has. Main types: [`Claim`], [`Allocation`].
+//! The parsed form of a ResourceClaim: its requests and its allocation.
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/resource-claim-v1/>.
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use super::selector::Selector;
 use super::slice::{id, qualified, terms};
 use crate::{node::Node, raw, terms::Toleration};
 
-/// Pods that may have a claim at a time.
+/// The maximum number of pods that can reserve a claim.
 const PODS_MAX: usize = 256;
 
 /// A ResourceClaim.
@@ -22,26 +22,26 @@ pub(super) struct Claim {
     pub(super) object: Arc<Value>,
     pub(super) requests: Vec<Request>,
     pub(super) constraints: Vec<Constraint>,
-    /// What its author has drivers told.
+    /// The claim's driver configuration.
     pub(super) config: Vec<Value>,
     pub(super) allocation: Option<Allocation>,
-    /// UIDs of pods.
+    /// Pod UIDs.
     reserved_for: Vec<String>,
-    /// What drivers say of its devices.
+    /// The device statuses that drivers report.
     devices: Vec<Status>,
 }
 
-/// A part of a claim: one of its wishes is to be met, the first that can be.
+/// A request of a claim. The first subrequest that can be satisfied is used.
 #[derive(Clone, Debug)]
 pub(super) struct Request {
     pub(super) wishes: Vec<Wish>,
 }
 
-/// Devices that are asked for.
+/// An `exactly` request or one `firstAvailable` alternative.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Wish {
-    /// As the result names it: `request`, or `request/alternative`.
+    /// The name used in the result: `request` or `request/alternative`.
     pub(super) name: String,
     #[serde(rename = "deviceClassName")]
     pub(super) class: String,
@@ -49,19 +49,19 @@ pub(super) struct Wish {
     allocation_mode: String,
     count: usize,
     pub(super) admin_access: bool,
-    /// As they are written, which is how the result repeats them.
+    /// Kept unparsed, because the result repeats them.
     pub(super) tolerations: Vec<Value>,
     pub(super) capacity: Asked,
 }
 
-/// Amounts that are asked for.
+/// The requested capacities.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Asked {
     pub(super) requests: BTreeMap<String, Amount>,
 }
 
-/// What the devices of a claim must have in common, or must not.
+/// A constraint that the claim's devices have matching or distinct attributes.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Constraint {
@@ -84,7 +84,7 @@ pub(super) struct Devices {
     pub(super) results: Vec<Given>,
 }
 
-/// A device that a claim has.
+/// An allocated device.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Given {
@@ -161,7 +161,7 @@ struct Consumer {
 }
 
 impl Claim {
-    /// Reads a ResourceClaim; `None` where it is none.
+    /// Parses a ResourceClaim, or returns `None` if it is malformed.
     pub(super) fn read(object: Value) -> Option<Self> {
         let Raw { spec: RawSpec { devices }, status } = Raw::deserialize(&object).ok()?;
         Some(Self {
@@ -179,25 +179,25 @@ impl Claim {
         self.reserved_for.iter().any(|one| one == pod)
     }
 
-    /// Whether nobody but this pod has it.
+    /// Returns whether no other pod has reserved the claim.
     pub(super) fn is_free_for(&self, pod: &str) -> bool {
         self.reserved_for.iter().all(|one| one == pod)
     }
 
-    /// Whether a pod has it, or may.
+    /// Returns whether the pod has reserved the claim or still can.
     pub(super) fn admits(&self, pod: &str) -> bool {
         self.reserved_for.len() < PODS_MAX || self.is_reserved_for(pod)
     }
 
-    /// Whether it was made for a pod.
+    /// Returns whether the pod owns the claim.
     pub(super) fn is_made_for(&self, pod: &str) -> bool {
         meta::controller_of(&self.object).is_some_and(|owner| owner["uid"] == pod)
     }
 
-    /// Whether drivers say of all of its devices that they can be used.
+    /// Returns whether the binding conditions of all allocated devices are met.
     ///
     /// # Errors
-    /// Where one never can.
+    /// Fails if a binding failure condition is set.
     pub(super) fn is_bound(&self) -> Result<bool, String> {
         let given = self.allocation.iter().flat_map(|allocation| &allocation.devices.results);
         let mut is_bound = self.allocation.is_some();
@@ -228,7 +228,7 @@ impl Request {
 }
 
 impl Wish {
-    /// How many devices; `None`: all that there are.
+    /// Returns the number of devices, or `None` for all matching devices.
     pub(super) fn count(&self) -> Option<usize> {
         (self.allocation_mode != "All").then_some(self.count)
     }
@@ -238,7 +238,7 @@ impl Wish {
         self.tolerations.iter().filter_map(read).any(|toleration| toleration.covers(taint))
     }
 
-    /// Whether one of these names means it: by its own, or by that of its request.
+    /// Returns whether `names` includes this subrequest or its parent request.
     pub(super) fn is_named(&self, names: &[String]) -> bool {
         let request = self.name.split('/').next();
         names.iter().any(|name| *name == self.name || Some(name.as_str()) == request)
@@ -246,14 +246,14 @@ impl Wish {
 }
 
 impl Constraint {
-    /// Whether it is about a request.
+    /// Returns whether the constraint applies to a subrequest.
     pub(super) fn binds(&self, wish: &Wish) -> bool {
         self.requests.is_empty() || wish.is_named(&self.requests)
     }
 }
 
 impl Allocation {
-    /// Whether a node reaches its devices.
+    /// Returns whether the node can access the allocated devices.
     pub(super) fn reaches(&self, node: &Node) -> bool {
         self.node_selector.as_ref().is_none_or(|selector| terms(selector).iter().any(|term| term.matches(node)))
     }
@@ -274,7 +274,7 @@ impl Status {
         (&self.driver, &self.pool, &self.device) == (&given.driver, &given.pool, &given.device)
     }
 
-    /// A condition that holds.
+    /// Returns the named condition if it is true.
     fn condition(&self, name: &str) -> Option<&Condition> {
         self.conditions.iter().find(|one| one.r#type == name && one.status == "True")
     }

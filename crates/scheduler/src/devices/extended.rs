@@ -1,5 +1,5 @@
-//! Resources that containers ask for by name and that drivers provide in place of device plugins: on a node without such a plugin, the pod
-//! gets a claim of its own for them. Main type: [`Extended`].
+//! Extended resources backed by DRA. On a node without a device plugin for the resource, the scheduler generates a
+//! claim for the pod.
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#extended-resource>.
 
 use std::collections::BTreeMap;
@@ -10,41 +10,40 @@ use serde_json::{Value, json};
 use super::{Devices, claim::Claim};
 use crate::{node::Node, place::mix, pod::Pod, raw::Container};
 
-/// Before the name of a class, in the name of the resource that every class is.
+/// The prefix of each DeviceClass's implicit extended resource name.
 const BY_CLASS: &str = "deviceclass.resource.kubernetes.io/";
 
-/// Says what a claim is for.
+/// The annotation that marks a generated claim.
 const ANNOTATION: &str = "resource.kubernetes.io/extended-resource-claim";
 
-/// Bytes of a pod's name that its claim's has.
+/// The maximum length of the pod's name in the claim's name.
 const STEM_BYTES: usize = 37;
 
-/// What one container asks for of one resource.
+/// One container's request for one extended resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Extended {
-    /// Name of the container.
     container: String,
-    /// The container ends before later ones begin.
+    /// Whether the container exits before later ones start.
     ends: bool,
-    /// Name of the resource.
     pub(super) resource: String,
-    /// What the request is called in the claim.
+    /// The request's name in the claim.
     request: String,
-    /// How many.
+    /// The number of devices.
     count: i64,
 }
 
-/// A claim that the scheduler makes for a pod.
+/// A claim that the scheduler generates for a pod's extended resources.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Made {
-    /// The claim itself.
+    /// The claim to create.
     pub claim: Arc<Value>,
-    /// What the pod's `status.extendedResourceClaimStatus` is to say: which request is for which container.
+    /// The pod's `status.extendedResourceClaimStatus`, which maps containers to requests.
     pub status: Value,
 }
 
 impl Extended {
-    /// What a container asks for, by its place among the pod's; resources by their place among all that it asks for.
+    /// Returns a container's extended resource requests. Their names contain the container's index and the resource's
+    /// sorted index.
     pub(crate) fn of(place: usize, container: &Container, ends: bool) -> Vec<Self> {
         let mut all: Vec<_> = container.resources.requests.iter().collect();
         all.sort_by_key(|(name, _)| *name);
@@ -63,13 +62,13 @@ impl Extended {
 }
 
 impl Devices {
-    /// The class whose devices a resource is.
+    /// Returns the DeviceClass that backs a resource.
     pub(super) fn class_of<'a>(&'a self, resource: &'a str) -> Option<&'a str> {
         if let Some(class) = resource.strip_prefix(BY_CLASS) {
             return self.classes.contains_key(class).then_some(class);
         }
         let named = self.classes.iter().filter(|(_, class)| class.spec.extended_resource_name == resource);
-        // Of several the newest counts, then the first by name.
+        // If several classes match, the newest wins, then the first by name.
         let by_age = |(name, class): &(&String, &super::Class)| {
             (class.metadata.creation_timestamp.clone(), std::cmp::Reverse((*name).clone()))
         };
@@ -77,13 +76,13 @@ impl Devices {
     }
 }
 
-/// Requests of a claim, with how many devices each is for.
+/// A claim's requests, each with its device count.
 type Requests<'a> = Vec<(&'a str, i64)>;
 
-/// What containers ask for of one resource as requests, and who may use each: `(container, request)`.
+/// Returns the requests for one resource, and the `(container, request)` mappings.
 ///
-/// One that ends before later ones begin uses what is theirs. Such ones run one after the other, so the most that any of them needs
-/// beyond that is enough for all.
+/// An init container reuses the devices of later containers. Init containers run one at a time, so one extra request
+/// for the largest shortfall serves them all.
 fn shared<'a>(all: &[&'a Extended]) -> (Requests<'a>, Vec<(&'a str, &'a str)>) {
     let lasting = all.iter().filter(|one| !one.ends);
     let mut requests: Requests<'a> = lasting.clone().map(|one| (one.request.as_str(), one.count)).collect();
@@ -109,8 +108,8 @@ fn shared<'a>(all: &[&'a Extended]) -> (Requests<'a>, Vec<(&'a str, &'a str)>) {
     (requests, users)
 }
 
-/// The claim that a pod needs on a node for resources of these classes, by namespace and name, and what the pod's status says of it;
-/// `None` where the node has them all by plugins.
+/// Builds the claim that a pod needs on a node, and returns its key, the claim and the pod status.
+/// Returns `None` if device plugins provide all the resources.
 pub(super) fn claim(pod: &Pod, wanted: &[(&Extended, &str)], node: &Node) -> Option<(String, Claim, Value)> {
     let mut missing: BTreeMap<&str, (&str, Vec<&Extended>)> = BTreeMap::new();
     for (one, class) in wanted.iter().filter(|(one, _)| !has_plugin(node, &one.resource)) {
@@ -128,7 +127,7 @@ pub(super) fn claim(pod: &Pod, wanted: &[(&Extended, &str)], node: &Node) -> Opt
     requests.sort_by(|one, other| one["name"].as_str().cmp(&other["name"].as_str()));
     let requests = Value::from(requests);
     let stem = pod.name[..pod.name.len().min(STEM_BYTES)].trim_end_matches(['.', '-']);
-    // The same wish has the same name, so that a claim that is there already is found again.
+    // The same requests produce the same name, so an existing claim is found again.
     let name = format!("{stem}-extended-resources-{:05x}", mix(&pod.uid, &requests.to_string()) & 0xf_ffff);
     let owner = json!({ "apiVersion": "v1", "kind": "Pod", "name": pod.name, "uid": pod.uid, "controller": true, "blockOwnerDeletion": true });
     let metadata = json!({ "namespace": pod.namespace, "name": name, "annotations": { ANNOTATION: "true" }, "ownerReferences": [owner] });
@@ -137,7 +136,7 @@ pub(super) fn claim(pod: &Pod, wanted: &[(&Extended, &str)], node: &Node) -> Opt
     Some((format!("{}/{name}", pod.namespace), Claim::read(object)?, status))
 }
 
-/// Whether a node has a resource by a plugin. One whose plugin was removed says that it has none.
+/// Returns whether a device plugin provides the resource. A removed plugin leaves a count of zero.
 pub(super) fn has_plugin(node: &Node, resource: &str) -> bool {
     node.allocatable.extended.get(resource).is_some_and(|count| *count > 0)
 }

@@ -1,4 +1,4 @@
-//! Slices by their pools, and pools by the nodes that reach them. Main type: [`Pools`].
+//! Groups ResourceSlices into pools, and indexes the pools by node.
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#resourceslice>.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -9,38 +9,37 @@ use api::quantity::Quantity;
 use super::slice::{Place, Slice};
 use crate::node::Node;
 
-/// Driver and name.
+/// The driver and pool name.
 pub(super) type PoolId = (String, String);
 
-/// See the file's head.
+/// All device pools and their indexes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pools {
     all: BTreeMap<PoolId, Pool>,
     /// The pool of each slice.
     of: HashMap<String, PoolId>,
-    /// Pools with devices that only one node reaches.
+    /// Node-local pools, by node.
     local: HashMap<String, BTreeSet<PoolId>>,
-    /// Pools with others.
+    /// Pools with devices that are not local to one node.
     shared: BTreeSet<PoolId>,
 }
 
-/// One pool.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pool {
-    /// All there are, by name.
+    /// All of the pool's slices, by name.
     slices: BTreeMap<String, Arc<Slice>>,
-    /// Those of the newest generation, by name: drivers may so say which devices go first.
+    /// The slices of the newest generation, sorted by name so that drivers can control the allocation order.
     pub(super) current: Vec<Arc<Slice>>,
-    /// Why nothing is given from it, in upstream's words.
+    /// Why the pool cannot be allocated from, in upstream's wording.
     pub(super) trouble: Option<&'static str>,
-    /// What its devices share, by set and name.
+    /// The shared counters, by set and name.
     pub(super) counters: BTreeMap<(String, String), Quantity>,
-    /// Some of its devices have to be made ready first: others are preferred.
+    /// Whether any device has binding conditions. Other pools are preferred.
     binds: bool,
 }
 
 impl Pools {
-    /// A slice came or changed, or is gone.
+    /// Adds, updates or removes a slice.
     pub(super) fn set(&mut self, name: &str, slice: Option<Slice>) {
         if let Some(id) = self.of.remove(name) {
             self.change(id, |pool| _ = pool.slices.remove(name));
@@ -52,7 +51,7 @@ impl Pools {
         }
     }
 
-    /// The pools with devices that a node might reach, in the order in which they are looked through.
+    /// Returns the pools that a node may have access to, in search order.
     pub(super) fn of_node<'a>(&'a self, node: &'a Node) -> Vec<(&'a PoolId, &'a Pool)> {
         let ids = self.local.get(&node.name).into_iter().flatten().chain(&self.shared);
         let pools = ids.collect::<BTreeSet<_>>().into_iter().filter_map(|id| self.all.get_key_value(id));
@@ -112,7 +111,7 @@ impl Pool {
         self.current.first().is_none_or(|first| self.current.len() == first.spec.pool.resource_slice_count)
     }
 
-    /// Whether names are told once, and counters that are consumed are there.
+    /// Returns whether all names are unique and all consumed counters exist.
     fn is_valid(&self) -> bool {
         let (mut names, mut sets) = (BTreeSet::new(), BTreeSet::new());
         let known = |set: &str, name: &String| self.counters.contains_key(&(set.to_owned(), name.clone()));

@@ -1,5 +1,5 @@
-//! What a claim says of the devices that were found for it. Main function: [`allocation`].
-//! Spec: `status.allocation` of <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/resource-claim-v1/>.
+//! Builds a claim's `status.allocation` from the selected devices.
+//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/resource-claim-v1/>.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{node::Node, place::mix};
 
-/// `status.allocation` of a claim with these devices, found for a node. When that was is told by whoever writes it.
+/// Returns `status.allocation` for the devices selected on a node. The writer adds the timestamp.
 pub(super) fn allocation(
     claim: &Claim,
     chosen: &[&Chosen<'_>],
@@ -62,23 +62,23 @@ fn result(claim: &Claim, chosen: &Chosen<'_>, at: usize) -> Value {
     result
 }
 
-/// Tells shares of a device apart. Follows from what is allocated, so that the same decision has the same result.
+/// Returns the ID of a device share. It is deterministic, so the same decision gives the same result.
 fn share_id(claim: &Claim, at: usize) -> String {
     let (uid, version) = (meta::uid(&claim.object), format!("{}/{at}", meta::resource_version(&claim.object)));
     let (high, low) = (mix(uid, &version), mix(&version, uid));
-    // Version 8 is for ids of one's own making.
+    // UUID version 8 is for custom IDs.
     let (first, second, third) = (high >> 32, high >> 16 & 0xffff, high & 0xfff);
     let (fourth, fifth) = (low >> 48 & 0x3fff | 0x8000, low & 0xffff_ffff_ffff);
     format!("{first:08x}-{second:04x}-8{third:03x}-{fourth:04x}-{fifth:012x}")
 }
 
-/// What drivers are told: of each class once, then what the claim says itself.
+/// Returns the driver configuration: each class's once, then the claim's own.
 fn config(claim: &Claim, chosen: &[&Chosen<'_>], classes: &HashMap<String, Class>) -> Vec<Value> {
     let mut wishes: Vec<&Wish> = chosen.iter().map(|one| one.wish).collect();
     wishes.dedup_by_key(|wish| wish.name.as_str());
     let mut by_class: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     wishes.iter().for_each(|wish| by_class.entry(&wish.class).or_default().push(&wish.name));
-    // No names mean all requests.
+    // An empty list means all requests.
     let entry = |source: &str, config: &Value, requests: Value| {
         let mut entry = config.clone();
         entry["source"] = source.into();
@@ -105,7 +105,7 @@ fn config(claim: &Claim, chosen: &[&Chosen<'_>], classes: &HashMap<String, Class
     all
 }
 
-/// The nodes that reach all devices; `None`: all do.
+/// Returns a selector for the nodes that can access all the devices, or `None` if all nodes can.
 fn selector(chosen: &[&Chosen<'_>], node: &Node) -> Option<Value> {
     let mut term: Map<String, Value> = Map::new();
     for Chosen { offer, .. } in chosen {

@@ -1,8 +1,9 @@
-//! Looks for devices that meet all requests of some claims at once on one node. Main function: [`search`].
+//! Finds devices on one node that satisfy all requests of a set of claims.
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#allocating-claims>.
 //!
-//! Depth first, in the order of claims, requests, alternatives and devices; the first solution counts, as upstream's does. What one
-//! device alone rules out is ruled out before. The steps that all nodes of a placement may take together are bounded.
+//! The search is depth-first over claims, requests, alternatives and devices. As upstream, the first solution wins.
+//! Devices that are unsuitable on their own are filtered out beforehand. All nodes of one scheduling attempt share a
+//! step budget.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,43 +20,43 @@ use super::{
 };
 use crate::node::Node;
 
-/// Most devices of a claim.
+/// The maximum number of devices per claim.
 const DEVICES_MAX: usize = 32;
 
-/// Said where nothing better is known.
+/// The generic failure reason.
 pub(super) const NONE: &str = "cannot allocate all claims";
 
-/// Said where the search was broken off; upstream's words, which measures time.
+/// The reason when the step budget runs out. The wording is upstream's, which uses a timeout.
 pub(super) const TOO_LONG: &str = "timed out trying to allocate devices";
 
-/// A device that a node reaches.
+/// A device that the node can access.
 #[derive(Clone, Copy)]
 pub(super) struct Offer<'a> {
     id: &'a PoolId,
     pool: &'a Pool,
     pub(super) slice: &'a Slice,
     pub(super) device: &'a Device,
-    /// Its place in the slice.
+    /// The device's index in the slice.
     at: usize,
 }
 
-/// A wish, and the devices of which some will do if no other request needs them.
+/// A subrequest and its candidate devices.
 struct Fitting<'a> {
     wish: &'a Wish,
     need: usize,
     offers: Vec<Offer<'a>>,
 }
 
-/// A device that is found for a claim.
+/// A device selected for a claim.
 pub(super) struct Chosen<'a> {
-    /// Which of the claims.
+    /// The claim's index.
     pub(super) claim: usize,
     pub(super) wish: &'a Wish,
     pub(super) offer: Offer<'a>,
     pub(super) consumed: Consumed,
 }
 
-/// Which wish is being met.
+/// The position of the search.
 #[derive(Clone, Copy)]
 struct At {
     claim: usize,
@@ -63,23 +64,23 @@ struct At {
     wish: usize,
 }
 
-/// By claim and request, the wishes that may be met.
+/// The satisfiable subrequests, by claim and request.
 type Options<'a> = Vec<Vec<Vec<Fitting<'a>>>>;
 
 struct Search<'s, 'a> {
     devices: &'a Devices,
     claims: &'s [&'a Claim],
     options: &'s Options<'a>,
-    /// What is left of the counters of pools.
+    /// The remaining counters of each pool.
     counters: BTreeMap<&'a PoolId, BTreeMap<&'a (String, String), Quantity>>,
     chosen: Vec<Chosen<'a>>,
     steps: &'s Cell<u32>,
 }
 
-/// Devices for all claims.
+/// Selects devices for all claims.
 ///
 /// # Errors
-/// Why there are none, in upstream's words.
+/// Returns the reason, in upstream's wording, if there is no solution.
 pub(super) fn search<'a>(
     devices: &'a Devices,
     rules: &Rules,
@@ -114,7 +115,7 @@ pub(super) fn search<'a>(
     }
 }
 
-/// The devices that meet a wish; `None` where they are too few.
+/// Returns the candidates for a subrequest, or `None` if there are too few.
 fn fitting<'a>(
     devices: &'a Devices,
     rules: &Rules,
@@ -158,7 +159,7 @@ fn fitting<'a>(
     Ok((need > 0 && offers.len() >= need).then_some(Fitting { wish, need, offers }))
 }
 
-/// What allocated devices leave of a pool's counters.
+/// Returns a pool's counters minus what its allocated devices consume.
 fn left<'a>(devices: &Devices, pool: &'a Pool) -> BTreeMap<&'a (String, String), Quantity> {
     let mut left: BTreeMap<_, _> = pool.counters.iter().map(|(name, amount)| (name, amount.clone())).collect();
     let all = pool.current.iter().flat_map(|slice| &slice.spec.devices);
@@ -172,7 +173,7 @@ fn left<'a>(devices: &Devices, pool: &'a Pool) -> BTreeMap<&'a (String, String),
     left
 }
 
-/// The counters that a device consumes, by set and name.
+/// Returns the counters that a device consumes, by set and name.
 fn consumed(device: &Device) -> impl Iterator<Item = ((String, String), &Quantity)> {
     let sets = device.consumes_counters.iter();
     sets.flat_map(|set| set.counters.iter().map(|(name, one)| ((set.name.clone(), name.clone()), &one.value.0)))
@@ -188,7 +189,7 @@ impl Offer<'_> {
         Ok(true)
     }
 
-    /// Whether no claim, no taint and no lack of capacity stands in the way.
+    /// Returns whether the device is unallocated, tolerated and has enough capacity.
     fn is_free(&self, devices: &Devices, wish: &Wish) -> bool {
         let taken = devices.taken.get(&self.device.id);
         let is_taken = match self.device.allow_multiple_allocations {
@@ -213,14 +214,15 @@ impl Offer<'_> {
 }
 
 impl<'a> Search<'_, 'a> {
-    /// Meets a request and all after it.
+    /// Satisfies this request and all later ones.
     fn request(&mut self, claim: usize, request: usize) -> bool {
         let Some(requests) = self.options.get(claim) else { return true };
         let Some(wishes) = requests.get(request) else { return self.request(claim + 1, 0) };
         (0..wishes.len()).any(|wish| self.devices(At { claim, request, wish }, 0, 0))
     }
 
-    /// Adds devices to the `done` that a wish has, from a place in its list on: their order does not matter.
+    /// Selects more devices after the `done` already selected. Starts at index `from`, because their order does not
+    /// matter.
     fn devices(&mut self, at: At, done: usize, from: usize) -> bool {
         let fitting = &self.options[at.claim][at.request][at.wish];
         if done == fitting.need {
@@ -248,14 +250,14 @@ impl<'a> Search<'_, 'a> {
         self.steps.get() > 0
     }
 
-    /// Whether a claim can hold so many more devices, and those that its other requests need at least.
+    /// Returns whether the claim can hold `need` more devices plus the minimum for its later requests.
     fn has_room(&self, at: At, need: usize) -> bool {
         let least = |wishes: &Vec<Fitting<'_>>| wishes.iter().map(|one| one.need).min().unwrap_or_default();
         let later: usize = self.options[at.claim][at.request + 1..].iter().map(least).sum();
         self.chosen.iter().filter(|one| one.claim == at.claim).count() + need + later <= DEVICES_MAX
     }
 
-    /// Gives a device to a claim, if that goes with all that is chosen already.
+    /// Selects a device if it is compatible with all earlier selections.
     fn choose(&self, claim: usize, wish: &'a Wish, offer: &Offer<'a>) -> Option<Chosen<'a>> {
         let same = self.chosen.iter().filter(|one| one.offer.device.id == offer.device.id);
         let is_whole = !offer.device.allow_multiple_allocations;
@@ -280,7 +282,7 @@ impl<'a> Search<'_, 'a> {
         others.all(|one| (one.offer.device.attributes.get(name) == Some(value)) == alike)
     }
 
-    /// Whether the device's pool has what it consumes. One that is in use already has it.
+    /// Returns whether the pool has enough counters for the device. A device in use has already consumed them.
     fn counters_suffice(&self, offer: &Offer<'_>) -> bool {
         let Some(left) = self.counters.get(offer.id) else { return true };
         let chosen =

@@ -1,4 +1,4 @@
-//! Rules in CEL that choose devices. Main type: [`Rules`].
+//! Evaluates CEL device selectors.
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#device-class>.
 
 use std::cell::RefCell;
@@ -18,7 +18,7 @@ const COST_MAX: i64 = 5_000_000;
 const DEVICE_COST: usize = 20;
 const ATTRIBUTE_COST: usize = 4;
 
-/// Cost units for remembering the answers of one selector for one slice.
+/// Cost units for caching the results of one selector for one slice.
 const MEMO_COST: usize = 10;
 
 pub(super) const OVER_BUDGET: &str = "device selectors exceeded the cost limit of one scheduling attempt";
@@ -26,7 +26,7 @@ pub(super) const OVER_BUDGET: &str = "device selectors exceeded the cost limit o
 /// Whether each device of a slice matches a selector. An error most often means that the device lacks an attribute.
 pub(super) type Answers = Arc<Vec<Result<bool, String>>>;
 
-/// A selector as classes and claims write it.
+/// A device selector of a class or claim.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Selector {
@@ -50,8 +50,8 @@ impl Selector {
 pub(super) struct Rules {
     steps: RefCell<Steps>,
     parsed: RefCell<HashMap<String, Rule>>,
-    /// By the addresses of the selector and the slice, which are borrowed for the whole attempt. A slice's own cache can evict
-    /// answers, but the chosen node must get the same ones again.
+    /// Keyed by the addresses of the selector and the slice, which are borrowed for the whole attempt. A slice's own
+    /// cache can evict results, but the chosen node must get the same ones again.
     answers: RefCell<HashMap<(*const Selector, *const Slice), Answers>>,
 }
 
@@ -60,7 +60,7 @@ impl Rules {
         Self { steps: Steps::new(COST_MAX).into(), parsed: RefCell::default(), answers: RefCell::default() }
     }
 
-    /// Renews the budget.
+    /// Resets the budget.
     pub(super) fn refill(&self) {
         self.steps.replace(Steps::new(COST_MAX));
     }
@@ -69,10 +69,10 @@ impl Rules {
         if self.steps.borrow().spend(units as u64) { Ok(()) } else { Err(OVER_BUDGET.to_owned()) }
     }
 
-    /// Whether each device of a slice matches a selector.
+    /// Returns whether each device of a slice matches a selector.
     ///
     /// # Errors
-    /// The budget is exhausted. Slices keep the answers that were completed, so the next attempt gets further.
+    /// Fails if the budget is exhausted. Slices cache the completed results, so the next attempt gets further.
     pub(super) fn answers(&self, selector: &Selector, slice: &Slice) -> Result<Answers, String> {
         self.spend(1 + slice.spec.devices.len() / 16)?;
         let key = (std::ptr::from_ref(selector), std::ptr::from_ref(slice));
@@ -104,7 +104,7 @@ impl Rules {
                 Err(why) => failed(&format!("CEL runtime error: {why}")),
             };
             if result.is_err_and(|why| why == COST_EXCEEDED) {
-                // The remaining devices are not worth the same cost again.
+                // Do not spend the same cost again on the remaining devices.
                 answers.resize(slice.spec.devices.len(), answer);
                 break;
             }
@@ -114,7 +114,7 @@ impl Rules {
     }
 }
 
-/// A device as selectors see it. A domain of which it has nothing is an empty map, not a mistake.
+/// Converts a device to the CEL `device` variable. An unknown domain yields an empty map, not an error.
 fn datum(driver: &str, device: &Device) -> Datum {
     let attributes = device.attributes.iter().map(|(name, value)| (name, attribute(value)));
     let capacity = device.capacity.iter().map(|(name, one)| (name, Datum::quantity(&one.value.0.to_string())));

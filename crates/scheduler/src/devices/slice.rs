@@ -1,4 +1,4 @@
-//! What a driver offers, and where. Main types: [`Slice`], [`Device`].
+//! The parsed form of a ResourceSlice and its devices.
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/resource-slice-v1/>.
 
 use std::collections::{BTreeMap, HashMap};
@@ -15,7 +15,8 @@ use crate::{
     terms::NodeTerm,
 };
 
-/// Selectors whose answers a slice remembers: few are used, and they are forgotten together with the slice.
+/// The maximum number of cached selector results per slice. Few selectors are in use, and the cache is dropped with the
+/// slice.
 const REMEMBERED_MAX: usize = 64;
 
 /// A ResourceSlice.
@@ -50,7 +51,7 @@ pub(super) struct Pool {
     pub(super) resource_slice_count: usize,
 }
 
-/// Counters of a set: those there are, or those that a device consumes.
+/// A counter set, either published or consumed by a device.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Counters {
@@ -65,14 +66,13 @@ pub(super) struct Counter {
     pub(super) value: Amount,
 }
 
-/// One device.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Device {
     pub(super) name: String,
-    /// With the domain in each name, which is the driver's where none is written.
+    /// Keyed by fully qualified name. The default domain is the driver's name.
     pub(super) attributes: BTreeMap<String, Value>,
-    /// As [`Self::attributes`].
+    /// Keyed like [`Self::attributes`].
     pub(super) capacity: BTreeMap<String, Capacity>,
     pub(super) consumes_counters: Vec<Counters>,
     node_name: String,
@@ -88,45 +88,45 @@ pub(super) struct Device {
     pub(super) id: String,
     #[serde(skip)]
     pub(super) place: Place,
-    /// Taints that keep claims off it.
+    /// The NoSchedule and NoExecute taints.
     #[serde(skip)]
     pub(super) repels: Vec<Taint>,
 }
 
-/// From which nodes devices are reached.
+/// The nodes that can access a device.
 #[derive(Debug, Default)]
 pub(super) enum Place {
-    /// None that is known here.
+    /// No known node.
     #[default]
     Nowhere,
-    /// This one.
+    /// One node.
     Node(String),
-    /// All.
+    /// All nodes.
     Everywhere,
-    /// Those that meet a selector, which is kept as it was written.
+    /// The nodes that match a selector, which is also kept unparsed.
     Selected(Vec<NodeTerm>, Value),
-    /// Each device says it.
+    /// Each device has its own selection.
     PerDevice,
 }
 
-/// The id of a device, as upstream's logs have it.
+/// Formats a device ID as upstream's logs do.
 pub(super) fn id(driver: &str, pool: &str, device: &str) -> String {
     format!("{driver}/{pool}/{device}")
 }
 
-/// A name with its domain.
+/// Adds the driver's domain to an unqualified name.
 pub(super) fn qualified(name: &str, driver: &str) -> String {
     if name.contains('/') { name.to_owned() } else { format!("{driver}/{name}") }
 }
 
-/// Names with their domains; where both are written, the one with its domain counts.
+/// Qualifies all names. If both forms are present, the qualified one wins.
 fn qualify<T>(all: BTreeMap<String, T>, driver: &str) -> BTreeMap<String, T> {
     let (long, short): (BTreeMap<_, _>, BTreeMap<_, _>) = all.into_iter().partition(|(name, _)| name.contains('/'));
     short.into_iter().map(|(name, value)| (qualified(&name, driver), value)).chain(long).collect()
 }
 
 impl Slice {
-    /// Reads a ResourceSlice; `None` where it is none.
+    /// Parses a ResourceSlice, or returns `None` if it is malformed.
     pub(super) fn read(object: &Value) -> Option<Self> {
         let mut slice = Self::deserialize(object).ok()?;
         let spec = &mut slice.spec;
@@ -140,19 +140,19 @@ impl Slice {
         Some(slice)
     }
 
-    /// Whether any of its devices might be reached from a node. Counters are needed wherever that is.
+    /// Returns whether the slice is relevant to a node. Slices with shared counters are relevant to all nodes.
     pub(super) fn concerns(&self, node: &Node) -> bool {
         let each = || self.spec.devices.iter().any(|device| device.place.reaches(node));
         !self.spec.shared_counters.is_empty()
             || if matches!(self.place, Place::PerDevice) { each() } else { self.place.reaches(node) }
     }
 
-    /// Where one of its devices is.
+    /// Returns the nodes that can access one of the slice's devices.
     pub(super) fn place_of<'a>(&'a self, device: &'a Device) -> &'a Place {
         if matches!(self.place, Place::PerDevice) { &device.place } else { &self.place }
     }
 
-    /// Whether each of its devices matches the selector with this text. Calls `evaluate` unless that is cached.
+    /// Returns whether each device matches the selector with this text. Calls `evaluate` unless the result is cached.
     pub(super) fn answers(
         &self,
         selector: &str,
@@ -172,7 +172,7 @@ impl Slice {
 }
 
 impl Device {
-    /// Works out what is not written.
+    /// Computes the derived fields.
     fn complete(&mut self, driver: &str, pool: &str) {
         self.id = id(driver, pool, &self.name);
         self.place = Place::of(&self.node_name, self.all_nodes, self.node_selector.take());
@@ -195,7 +195,7 @@ impl Place {
         }
     }
 
-    /// Whether devices here are reached from a node.
+    /// Returns whether the node has access.
     pub(super) fn reaches(&self, node: &Node) -> bool {
         match self {
             Self::Node(name) => *name == node.name,
@@ -206,7 +206,7 @@ impl Place {
     }
 }
 
-/// The terms of a node selector, of which one has to be met.
+/// Parses a node selector's terms, of which one must match.
 pub(super) fn terms(selector: &Value) -> Vec<NodeTerm> {
     let raw = raw::NodeSelector::deserialize(selector).unwrap_or_default();
     raw.node_selector_terms.iter().map(NodeTerm::of).collect()

@@ -1,4 +1,4 @@
-//! Claims and slices as tables: which devices a claim gets, and on which node, or why none.
+//! Table-driven tests of device allocation.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{ClusterSnapshot, Node, Pod, place, tests::merge};
 
-/// Nodes `a` and `b`, the second in zone `z`, with a class `any` and one of GPUs.
+/// Returns a cluster with nodes `a` and `b` (in zone `z`), and the classes `any` and `gpu`.
 fn world(slices: &[Value], claims: &[Value]) -> ClusterSnapshot {
     let mut world = ClusterSnapshot::default();
     for (name, labels) in [("a", json!({})), ("b", json!({ "zone": "z" }))] {
@@ -31,7 +31,7 @@ fn rule(text: &str) -> Value {
     json!({ "cel": { "expression": text } })
 }
 
-/// A slice of the driver `d` on node `a`, with a change.
+/// Returns a slice of driver `d` on node `a`, with `change` merged in.
 fn slice(devices: Value, change: &Value) -> Value {
     let pool = json!({ "name": "p", "generation": 1, "resourceSliceCount": 1 });
     let mut slice = json!({ "spec": { "driver": "d", "pool": pool, "nodeName": "a", "devices": devices } });
@@ -39,7 +39,7 @@ fn slice(devices: Value, change: &Value) -> Value {
     slice
 }
 
-/// GPUs `0`, `1`, ... whose attribute `model` is this.
+/// Returns GPUs named `0`, `1`, ... with these `model` attributes.
 fn gpus(models: &[&str]) -> Value {
     let gpu = |(at, model): (usize, &&str)| {
         let attributes = json!({
@@ -51,7 +51,7 @@ fn gpus(models: &[&str]) -> Value {
     models.iter().enumerate().map(gpu).collect()
 }
 
-/// A claim of one request, with a change of it.
+/// Returns a claim with one request, modified by the given patch.
 fn claim(wish: &Value) -> Value {
     requests(json!([{ "name": "r", "exactly": exactly(wish) }]), json!([]))
 }
@@ -67,7 +67,7 @@ fn requests(requests: Value, constraints: Value) -> Value {
     json!({ "metadata": { "uid": "u", "name": "c" }, "spec": { "devices": devices } })
 }
 
-/// A claim that has devices of the pool `p`, for pod `other`.
+/// Returns a claim with devices from pool `p`, reserved for pod `other`.
 fn given(devices: &[&str]) -> Value {
     let results: Vec<Value> =
         devices.iter().map(|device| json!({ "request": "r", "driver": "d", "pool": "p", "device": device })).collect();
@@ -84,7 +84,8 @@ fn pod(claims: usize) -> Pod {
     Pod::read(&json!({ "metadata": metadata, "spec": { "resourceClaims": claims } })).unwrap()
 }
 
-/// The node and devices that a pod gets with the first so many claims, as `a: 0 1`, or a part of why it gets none.
+/// Schedules a pod with the first `claims` claims. Checks its node and devices (`a: 0 1`), or part of the failure
+/// reason.
 fn check(world: &ClusterSnapshot, claims: usize, expect: &str) {
     let told = match place(&pod(claims), world) {
         Ok(placement) => {
@@ -95,7 +96,7 @@ fn check(world: &ClusterSnapshot, claims: usize, expect: &str) {
         }
         Err(why) => why.to_string(),
     };
-    assert!(told.contains(expect), "{told} is not {expect}");
+    assert!(told.contains(expect), "{told} does not contain {expect}");
 }
 
 fn gets(slices: &[Value], wish: &Value, expect: &str) {
@@ -105,7 +106,7 @@ fn gets(slices: &[Value], wish: &Value, expect: &str) {
 const NONE: &str = "cannot allocate all claims";
 
 #[test]
-fn a_claim_gets_devices_that_meet_its_selectors() {
+fn allocates_devices_matching_selectors() {
     let slices = [slice(gpus(&["x", "y", "x"]), &json!({}))];
     let check = |text: &str, expect: &str| gets(&slices, &json!({ "selectors": [rule(text)] }), expect);
     check("true", "a: 0");
@@ -136,7 +137,7 @@ fn costly_selectors_fail_the_attempt() {
 }
 
 #[test]
-fn devices_are_where_their_slices_say() {
+fn respects_slice_node_selection() {
     let at = |place: Value| {
         let mut slice = slice(gpus(&["x"]), &json!({}));
         slice["spec"].as_object_mut().unwrap().remove("nodeName");
@@ -163,7 +164,7 @@ fn devices_are_where_their_slices_say() {
 }
 
 #[test]
-fn only_whole_pools_of_the_newest_generation_count() {
+fn uses_only_complete_pools_of_newest_generation() {
     let of = |generation: i64, count: i64, device: &str| {
         let pool = json!({ "generation": generation, "resourceSliceCount": count });
         slice(json!([{ "name": device }]), &json!({ "spec": { "pool": pool } }))
@@ -181,14 +182,14 @@ fn only_whole_pools_of_the_newest_generation_count() {
 }
 
 #[test]
-fn a_device_is_given_once() {
+fn allocates_device_once() {
     let slices = [slice(gpus(&["x", "y"]), &json!({}))];
     let one = || claim(&json!({}));
     check(&world(&slices, &[one(), one()]), 2, "a: 0 1");
     check(&world(&slices, &[one(), one(), one()]), 3, NONE);
     let mut world = world(&slices, &[one(), given(&["0"])]);
     check(&world, 1, "a: 1");
-    // What is decided counts although it is not written yet.
+    // An assumed allocation counts before it is written.
     let grant = place(&pod(1), &world).unwrap().grants.remove(0);
     world.devices.promise(&grant);
     check(&world, 1, "resource claim n/c0 is in the process of being allocated");
@@ -202,7 +203,7 @@ fn a_device_is_given_once() {
 }
 
 #[test]
-fn a_claim_that_has_devices_leads_to_them() {
+fn allocated_claim_restricts_nodes() {
     let slices = [slice(gpus(&["x", "y"]), &json!({}))];
     let on = |node: &str, users: Value| {
         let mut claim = given(&["0"]);
@@ -227,7 +228,7 @@ fn a_claim_that_has_devices_leads_to_them() {
 }
 
 #[test]
-fn the_first_alternative_that_can_be_met_is_taken() {
+fn picks_first_satisfiable_alternative() {
     let slices = [slice(gpus(&["x", "y"]), &json!({}))];
     let wish = |name: &str, count: usize| {
         let mut wish = exactly(&json!({ "count": count }));
@@ -249,7 +250,7 @@ fn the_first_alternative_that_can_be_met_is_taken() {
 }
 
 #[test]
-fn constraints_hold_among_the_devices_of_a_claim() {
+fn enforces_claim_constraints() {
     let slices = [slice(gpus(&["x", "y", "y", "z"]), &json!({}))];
     let two = json!([{ "name": "r", "exactly": exactly(&json!({ "count": 2 })) }]);
     let check = |constraint: Value, expect: &str| {
@@ -263,7 +264,7 @@ fn constraints_hold_among_the_devices_of_a_claim() {
 }
 
 #[test]
-fn taints_keep_claims_off_that_do_not_tolerate_them() {
+fn respects_device_taints() {
     let mut devices = gpus(&["x", "x"]);
     devices[0]["taints"] = json!([{ "key": "broken", "effect": "NoSchedule" }]);
     devices[1]["taints"] = json!([{ "key": "hint", "effect": "None" }]);
@@ -276,7 +277,7 @@ fn taints_keep_claims_off_that_do_not_tolerate_them() {
 }
 
 #[test]
-fn who_watches_a_device_takes_nothing_of_it() {
+fn admin_access_does_not_consume_device() {
     let slices = [slice(gpus(&["x"]), &json!({}))];
     let watch = || claim(&json!({ "adminAccess": true, "allocationMode": "All" }));
     check(&world(&slices, &[watch(), given(&["0"])]), 1, "a: 0");
@@ -286,7 +287,7 @@ fn who_watches_a_device_takes_nothing_of_it() {
 }
 
 #[test]
-fn parts_of_a_device_share_its_counters() {
+fn partitions_share_counters() {
     let part = |name: &str, memory: &str| {
         let counters = json!([{ "counterSet": "gpu", "counters": { "memory": { "value": memory } } }]);
         json!({ "name": name, "consumesCounters": counters })
@@ -305,7 +306,7 @@ fn parts_of_a_device_share_its_counters() {
 }
 
 #[test]
-fn claims_share_what_may_be_shared() {
+fn shares_consumable_capacity() {
     let policy = json!({ "default": "1", "validRange": { "min": "1", "max": "8", "step": "2" } });
     let nic = json!({ "name": "nic", "allowMultipleAllocations": true, "capacity": { "rate": { "value": "10", "requestPolicy": policy } } });
     let slices = [slice(json!([nic]), &json!({}))];
@@ -332,7 +333,7 @@ fn claims_share_what_may_be_shared() {
 }
 
 #[test]
-fn a_pod_waits_until_drivers_say_that_its_devices_can_be_used() {
+fn waits_for_binding_conditions() {
     let mut devices = gpus(&["x"]);
     devices[0]["bindingConditions"] = json!(["Attached"]);
     devices[0]["bindingFailureConditions"] = json!(["Broken"]);
@@ -350,7 +351,8 @@ fn a_pod_waits_until_drivers_say_that_its_devices_can_be_used() {
     assert!(told(json!([{ "type": "Broken", "status": "True", "reason": "No" }])).unwrap_err().contains("reason=No"));
 }
 
-/// What a pod of these containers is given on node `a` for the class `gpu`, as `request count`, and who may use it.
+/// Returns the generated claim's name, its requests as `request count`, and the container mappings, for a pod on node
+/// `a`.
 fn provided(name: &str, spec: &Value, allocatable: &Value) -> (String, Vec<String>, Vec<String>) {
     let mut world = world(&[slice(gpus(&["x"; 8]), &json!({}))], &[]);
     let mut node = json!({ "metadata": { "name": "a" }, "status": { "allocatable": { "cpu": "2", "memory": "4Gi", "pods": "10" } } });
@@ -370,7 +372,7 @@ fn provided(name: &str, spec: &Value, allocatable: &Value) -> (String, Vec<Strin
     (text(&made.status["resourceClaimName"]), requests, users.collect())
 }
 
-/// A container that asks for so many GPUs by their resource's name, beside some CPU.
+/// Returns a container that requests `count` GPUs as an extended resource, and some CPU.
 fn container(name: &str, count: usize, change: &Value) -> Value {
     let mut container =
         json!({ "name": name, "resources": { "requests": { "cpu": "1m", "example.com/gpu": count.to_string() } } });
@@ -379,7 +381,7 @@ fn container(name: &str, count: usize, change: &Value) -> Value {
 }
 
 #[test]
-fn containers_that_end_use_devices_of_later_ones() {
+fn init_containers_reuse_later_devices() {
     let own = json!({});
     let check = |starting: Value, requests: &[&str], users: &[&str]| {
         let spec = json!({ "initContainers": starting, "containers": [container("c", 1, &own), { "name": "none" }] });
@@ -395,7 +397,7 @@ fn containers_that_end_use_devices_of_later_ones() {
         &["container-1-request-1 1"],
         &["c container-1-request-1", "i container-1-request-1"],
     );
-    // The most that is needed beyond what lasts is enough, and a sidecar keeps its own.
+    // One request covers the largest shortfall, and a sidecar keeps its own devices.
     let sidecar = container("s", 1, &json!({ "restartPolicy": "Always" }));
     check(
         json!([container("i", 3, &own), sidecar, container("j", 3, &own)]),
@@ -413,7 +415,7 @@ fn containers_that_end_use_devices_of_later_ones() {
 }
 
 #[test]
-fn drivers_provide_what_no_plugin_does() {
+fn uses_dra_where_no_device_plugin_exists() {
     let spec = json!({ "containers": [container("c", 1, &json!({}))] });
     let check = |name: &str, allocatable: Value, stem: &str| {
         let (claim, ..) = provided(name, &spec, &allocatable);
@@ -424,19 +426,19 @@ fn drivers_provide_what_no_plugin_does() {
     check("p", json!({ "example.com/gpu": "2" }), "");
     // The node's plugin was removed.
     check("p", json!({ "example.com/gpu": "0" }), "p-extended-resources");
-    // A name that is cut ends as names may.
+    // A truncated name must still end in a valid character.
     let long = "a".repeat(35);
     check(&format!("{long}.-b"), json!({}), &format!("{long}-extended-resources"));
     check(&format!("{long}bcdef"), json!({}), &format!("{long}bc-extended-resources"));
 }
 
 #[test]
-fn a_search_without_end_ends() {
+fn search_stops_at_step_budget() {
     let slices = [slice(gpus(&["x"; 40]), &json!({}))];
     let attribute = json!([{ "matchAttribute": "other.io/rank" }]);
     let many = json!([{ "name": "r", "exactly": exactly(&json!({ "count": 16 })) }, { "name": "s", "exactly": exactly(&json!({ "count": 16 })) }]);
     check(&world(&slices, &[requests(many.clone(), attribute)]), 1, NONE);
-    // Nobody finds out that the last of so many cannot be met.
+    // The search cannot detect early that the last request is unsatisfiable.
     let last = json!([{ "matchAttribute": "other.io/rank", "requests": ["t"] }]);
     let mut all = many.as_array().unwrap().clone();
     all[1]["exactly"]["count"] = 8.into();
@@ -445,7 +447,7 @@ fn a_search_without_end_ends() {
 }
 
 #[test]
-fn pods_without_claims_look_at_nothing() {
+fn pods_without_claims_skip_search() {
     let mut world = world(&[], &[]);
     world.assume(Arc::new(pod(0)), "a");
     assert_eq!(place(&pod(0), &world).unwrap().grants, []);

@@ -1,5 +1,5 @@
-//! What a pod's claims of devices ask of its node. Main type: [`Wants`], made once for a placement.
-//! Spec: <https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>, DynamicResources.
+//! A pod's ResourceClaims, resolved once per scheduling attempt.
+//! Spec: DynamicResources in <https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>.
 
 use std::cell::Cell;
 
@@ -15,20 +15,20 @@ use super::{
 };
 use crate::{node::Node, pod::Pod, snapshot::ClusterSnapshot};
 
-/// Devices that a placement may look at before it gives up, on all nodes together: some tenths of a second.
+/// The search steps allowed per scheduling attempt, over all nodes. They take a few tenths of a second.
 const STEPS_MAX: u32 = 200_000;
 
-/// Devices that a claim has are not to be reached from a node, or can never be used.
+/// The reason when a claim's devices are inaccessible from a node or have failed to bind.
 const UNAVAILABLE: &str = "resourceclaim not available on the node";
 
-/// See the file's head.
+/// The device requirements of one pod.
 pub(crate) struct Wants<'a> {
     devices: &'a Devices,
     pod: &'a Pod,
-    /// Those that have devices, with their keys.
+    /// The allocated claims, with their keys.
     allocated: Vec<(String, &'a Claim)>,
     open: Vec<(String, &'a Claim)>,
-    /// Resources that drivers may provide, and the class of each.
+    /// The extended resources that DRA can provide, each with its class.
     extended: Vec<(&'a Extended, &'a str)>,
     rules: Rules,
     steps: Cell<u32>,
@@ -36,10 +36,10 @@ pub(crate) struct Wants<'a> {
 }
 
 impl<'a> Wants<'a> {
-    /// What a pod wants.
+    /// Resolves a pod's claims.
     ///
     /// # Errors
-    /// Why no node will do, in upstream's words.
+    /// Returns the reason, in upstream's wording, if no node can be feasible.
     pub(crate) fn of(pod: &'a Pod, snapshot: &'a ClusterSnapshot) -> Result<Self, String> {
         let devices = &snapshot.devices;
         let mut wants = Self {
@@ -80,22 +80,23 @@ impl<'a> Wants<'a> {
         missing.map_or(Ok(()), |wish| Err(format!("request {}: device class {} does not exist", wish.name, wish.class)))
     }
 
-    /// For a node that is known to have the devices, so that they are not searched for again.
+    /// Skips the device search, for a node that is known to have the devices.
     pub(crate) fn verified(self) -> Self {
         Self { is_verified: true, ..self }
     }
 
-    /// As [`Self::on`], for the node that is chosen: what was found there once is found again, however long others took.
+    /// Like [`Self::on`], for the selected node. Resets the budgets, so the earlier result is found again whatever
+    /// other nodes used.
     pub(crate) fn on_chosen(&self, node: &Node) -> Vec<Grant> {
         self.steps.set(STEPS_MAX);
         self.rules.refill();
         self.on(node).unwrap_or_default()
     }
 
-    /// What has to be written about its claims for it to run on a node.
+    /// Returns the claim updates needed to run the pod on a node.
     ///
     /// # Errors
-    /// Why it cannot, in upstream's words.
+    /// Returns the reason, in upstream's wording, if the node is not feasible.
     pub(crate) fn on(&self, node: &Node) -> Result<Vec<Grant>, String> {
         if self.stale_on(node).is_some() {
             return Err(UNAVAILABLE.to_owned());
@@ -123,18 +124,18 @@ impl<'a> Wants<'a> {
         Ok(grants)
     }
 
-    /// Whether a node gets a resource from drivers, having no plugin that offers it.
+    /// Returns whether DRA provides the resource on a node that has no device plugin for it.
     pub(crate) fn provide(&self, resource: &str, node: &Node) -> bool {
         let is_known = self.extended.iter().any(|(one, _)| one.resource == resource);
         is_known && !extended::has_plugin(node, resource)
     }
 
-    /// Whether no devices have to be searched for.
+    /// Returns whether no device search is needed.
     pub(crate) fn is_empty(&self) -> bool {
         self.is_verified || (self.allocated.is_empty() && self.open.is_empty() && self.extended.is_empty())
     }
 
-    /// A claim whose devices are of no use on a node.
+    /// Returns an allocated claim whose devices are unusable on the node.
     fn stale_on(&self, node: &Node) -> Option<&(String, &'a Claim)> {
         let serves = |claim: &Claim| {
             claim.allocation.as_ref().is_some_and(|allocation| allocation.reaches(node)) && claim.is_bound().is_ok()
@@ -142,7 +143,7 @@ impl<'a> Wants<'a> {
         self.allocated.iter().find(|(_, claim)| !serves(claim))
     }
 
-    /// A claim that is to give back its devices, which are of no use on a node, since nobody else has it.
+    /// Returns a claim to deallocate: its devices are unusable on the node, and no other pod has reserved it.
     pub(crate) fn to_free(&self, node: &Node) -> Option<&str> {
         let (key, _) = self.stale_on(node).filter(|(_, claim)| claim.is_free_for(&self.pod.uid))?;
         Some(key)

@@ -1,5 +1,6 @@
-//! Pods are near those they need, and far from those they or others will not have near. Main type: [`Neighbours`].
-//! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/#inter-pod-affinity-and-anti-affinity>.
+//! Enforces required inter-pod affinity and anti-affinity, including that of existing pods.
+//! Spec:
+//! <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/#inter-pod-affinity-and-anti-affinity>.
 
 use rustc_hash::FxHashMap;
 
@@ -13,33 +14,34 @@ use crate::{
     terms::PodTerm,
 };
 
-/// The row.
+/// The InterPodAffinity filter.
 pub(super) const FILTER: Filter = Filter { name: "InterPodAffinity", concerns, check, explain };
 
-/// Pods in domains: by topology key and value.
+/// Pod counts by topology key and value.
 type Domains<'a> = FxHashMap<(&'a str, &'a str), i64>;
 
-/// Where the pods are that a pod needs or will not have near, and those that will not have it.
+/// The domains of the pods that match a pod's affinity or anti-affinity, and of the pods whose anti-affinity matches
+/// it.
 #[derive(Default)]
 pub(crate) struct Neighbours<'a> {
     needed: Domains<'a>,
     unwanted: Domains<'a>,
     unwelcome: Domains<'a>,
-    /// It needs pods like itself, so that the first of them may go anywhere.
+    /// Whether no pod matches its affinity yet but it matches itself. The first pod of such a group can go anywhere.
     first: bool,
 }
 
-/// Whether a term of one pod means another.
+/// Returns whether a term matches a pod.
 pub(crate) fn means(term: &PodTerm, other: &Pod, snapshot: &ClusterSnapshot) -> bool {
     term.matches(&other.namespace, snapshot.labels_of_namespace(&other.namespace), &other.labels)
 }
 
-/// The classes that a term means.
+/// Returns the pod classes that a term matches.
 pub(crate) fn meant<'a>(term: &'a PodTerm, snapshot: &'a ClusterSnapshot) -> impl Iterator<Item = &'a Class> {
     snapshot.classes().in_reach_of(term).filter(|class| means(term, &class.like, snapshot))
 }
 
-/// The domains of a class's pods under a topology key, and how many are there.
+/// Returns the domains of a class's pods under a topology key, with their counts.
 pub(crate) fn domains<'a>(
     class: &'a Class,
     key: &'a str,

@@ -1,10 +1,10 @@
-//! A node reaches the devices of a pod's claims, or has some for those that have none yet.
+//! Requires that the node can access the devices of allocated claims, and has devices for unallocated ones.
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
 
 use super::{Filter, Refusal};
 use crate::place::{Candidate, Cycle};
 
-/// The row.
+/// The DynamicResources filter.
 pub(super) const FILTER: Filter = Filter { name: "DynamicResources", concerns, check, explain };
 
 fn concerns(cycle: &Cycle<'_>) -> bool {

@@ -1,10 +1,10 @@
-//! A node has the labels that the pod's node selector and required node affinity ask for.
+//! Requires that the node matches the pod's node selector and required node affinity.
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/#node-affinity>.
 
 use super::{Filter, Refusal};
 use crate::place::{Candidate, Cycle};
 
-/// The row.
+/// The NodeAffinity filter.
 pub(super) const FILTER: Filter = Filter { name: "NodeAffinity", concerns, check, explain };
 
 fn concerns(cycle: &Cycle<'_>) -> bool {

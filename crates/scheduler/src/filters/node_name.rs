@@ -1,10 +1,10 @@
-//! A pod that names its node goes there and nowhere else.
+//! Restricts a pod with `spec.nodeName` to that node.
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/#nodename>.
 
 use super::{Filter, Refusal};
 use crate::place::{Candidate, Cycle};
 
-/// The row.
+/// The NodeName filter.
 pub(super) const FILTER: Filter = Filter { name: "NodeName", concerns, check, explain };
 
 fn concerns(cycle: &Cycle<'_>) -> bool {

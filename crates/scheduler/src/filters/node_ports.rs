@@ -1,5 +1,5 @@
-//! No two pods of a node take the same of its ports.
-//! Spec: `hostPort` of <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#ports>.
+//! Rejects nodes on which a requested host port is in use.
+//! Spec: `hostPort` in <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#ports>.
 
 use super::{Filter, Refusal};
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
     pod::HostPort,
 };
 
-/// The row.
+/// The NodePorts filter.
 pub(super) const FILTER: Filter = Filter { name: "NodePorts", concerns, check, explain };
 
 fn concerns(cycle: &Cycle<'_>) -> bool {

@@ -1,4 +1,4 @@
-//! A cordoned node takes only pods that tolerate it.
+//! Rejects cordoned nodes, unless the pod tolerates the unschedulable taint.
 //! Spec: <https://kubernetes.io/docs/concepts/architecture/nodes/#manual-node-administration>.
 
 use super::{Filter, Refusal};
@@ -7,7 +7,7 @@ use crate::{
     place::{Candidate, Cycle},
 };
 
-/// The row.
+/// The NodeUnschedulable filter.
 pub(super) const FILTER: Filter = Filter { name: "NodeUnschedulable", concerns: |_| true, check, explain };
 
 fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {

@@ -1,11 +1,12 @@
-//! A driver attaches only so many volumes to a node. Spec: <https://kubernetes.io/docs/concepts/storage/storage-limits/>.
+//! Enforces each CSI driver's limit of attached volumes per node.
+//! Spec: <https://kubernetes.io/docs/concepts/storage/storage-limits/>.
 
 use std::collections::{HashMap, HashSet};
 
 use super::{Filter, Refusal};
 use crate::place::{Candidate, Cycle};
 
-/// The row.
+/// The NodeVolumeLimits filter.
 pub(super) const FILTER: Filter = Filter { name: "NodeVolumeLimits", concerns, check, explain };
 
 fn concerns(cycle: &Cycle<'_>) -> bool {

@@ -1,13 +1,14 @@
-//! A node has room for what a pod requests, beside what its other pods request.
-//! Spec: <https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/#how-pods-with-resource-requests-are-scheduled>.
+//! Requires that the node has enough unrequested resources for the pod.
+//! Spec:
+//! <https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/#how-pods-with-resource-requests-are-scheduled>.
 
 use super::{Filter, Refusal};
 use crate::place::{Candidate, Cycle};
 
-/// The row.
+/// The NodeResourcesFit filter.
 pub(super) const FILTER: Filter = Filter { name: "NodeResourcesFit", concerns: |_| true, check, explain };
 
-/// One resource: what is wanted, what there is, what is taken of it.
+/// One resource: the pod's request, the node's allocatable amount, and the amount in use.
 struct Wanted<'a> {
     name: &'a str,
     amount: i64,

@@ -1,10 +1,10 @@
-//! A tainted node takes only pods that tolerate all taints which keep pods off.
+//! Rejects nodes with NoSchedule or NoExecute taints that the pod does not tolerate.
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/>.
 
 use super::{Filter, Refusal};
 use crate::place::{Candidate, Cycle};
 
-/// The row.
+/// The TaintToleration filter.
 pub(super) const FILTER: Filter = Filter { name: "TaintToleration", concerns: |_| true, check, explain };
 
 fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {

@@ -1,4 +1,4 @@
-//! Pods are spread evenly over topology domains, where that is required. Main type: [`Spreading`].
+//! Enforces required topology spread constraints.
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/topology-spread-constraints/>.
 
 use rustc_hash::FxHashMap;
@@ -13,27 +13,27 @@ use crate::{
     terms::Spread,
 };
 
-/// The row.
+/// The PodTopologySpread filter.
 pub(super) const FILTER: Filter = Filter { name: "PodTopologySpread", concerns, check, explain };
 
-/// The required constraints of a pod, and how its kind is spread now.
+/// A pod's required constraints, with the current pod counts.
 pub(crate) struct Spreading<'a>(Vec<Constraint<'a>>);
 
 struct Constraint<'a> {
     spread: &'a Spread,
     domains: FxHashMap<&'a str, i64>,
-    /// Pods in the emptiest domain.
+    /// The pod count of the emptiest domain.
     least: i64,
-    /// 1 where the pod is one of those counted.
+    /// 1 if the pod matches the constraint's selector, otherwise 0.
     own: i64,
 }
 
-/// Whether a node's pods count under a constraint.
+/// Returns whether a node's pods count towards a constraint.
 pub(crate) fn counts(spread: &Spread, pod: &Pod, node: &Node) -> bool {
     (!spread.honors_affinity || pod.may_choose(node)) && (!spread.honors_taints || pod.repelled_by(node).is_none())
 }
 
-/// Classes of the pod's namespace that a constraint counts.
+/// Returns the pod classes in the pod's namespace that a constraint matches.
 pub(crate) fn counted<'a>(
     spread: &'a Spread,
     pod: &Pod,
@@ -69,7 +69,7 @@ impl<'a> Spreading<'a> {
 }
 
 impl Constraint<'_> {
-    /// `None` where the node is in no domain.
+    /// Returns whether the skew is allowed, or `None` if the node lacks the topology label.
     fn holds(&self, node: &Node) -> Option<bool> {
         let domain = label(&node.labels, &self.spread.topology_key)?;
         let there = self.domains.get(domain).copied().unwrap_or_default();

@@ -1,10 +1,11 @@
-//! A node reaches the volumes of a pod's claims, or finds some for those that wait for it.
+//! Requires that the node can access the pod's bound volumes, and that its delayed-binding claims can be satisfied
+//! there.
 //! Spec: <https://kubernetes.io/docs/concepts/storage/storage-classes/#volume-binding-mode>.
 
 use super::{Filter, Refusal};
 use crate::place::{Candidate, Cycle};
 
-/// The row.
+/// The VolumeBinding filter.
 pub(super) const FILTER: Filter = Filter { name: "VolumeBinding", concerns, check, explain };
 
 fn concerns(cycle: &Cycle<'_>) -> bool {

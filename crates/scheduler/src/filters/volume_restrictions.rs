@@ -1,10 +1,10 @@
-//! A claim that one pod alone may use is used by no other pod.
+//! Rejects a pod whose ReadWriteOncePod claim is in use by another pod.
 //! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#access-modes>.
 
 use super::{Filter, Refusal};
 use crate::place::{Candidate, Cycle};
 
-/// The row.
+/// The VolumeRestrictions filter.
 pub(super) const FILTER: Filter = Filter { name: "VolumeRestrictions", concerns, check, explain };
 
 fn concerns(cycle: &Cycle<'_>) -> bool {

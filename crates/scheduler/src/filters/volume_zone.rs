@@ -1,9 +1,10 @@
-//! A volume that names its zone is reached from there. Spec: <https://kubernetes.io/docs/reference/labels-annotations-taints/#topologykubernetesiozone>.
+//! Requires that the node is in the zone of the pod's volumes.
+//! Spec: <https://kubernetes.io/docs/reference/labels-annotations-taints/#topologykubernetesiozone>.
 
 use super::{Filter, Refusal};
 use crate::place::{Candidate, Cycle};
 
-/// The row.
+/// The VolumeZone filter.
 pub(super) const FILTER: Filter = Filter { name: "VolumeZone", concerns, check, explain };
 
 fn concerns(cycle: &Cycle<'_>) -> bool {

@@ -1,5 +1,6 @@
-//! Nodes near pods that the pod likes, and that like it, are better; near those they dislike, worse.
-//! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/#inter-pod-affinity-and-anti-affinity>.
+//! Scores nodes by inter-pod affinity and anti-affinity, both the pod's own and that of existing pods.
+//! Spec:
+//! <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/#inter-pod-affinity-and-anti-affinity>.
 
 use rustc_hash::FxHashMap;
 
@@ -12,10 +13,10 @@ use crate::{
     terms::PodTerm,
 };
 
-/// The row.
+/// The InterPodAffinity score.
 pub(super) const SCORE: Score = Score { weight: 2, all };
 
-/// What it is worth to be near a pod that requires it.
+/// The weight of an existing pod's required affinity to this pod.
 const REQUIRED: i64 = 1;
 
 /// Sums of weights, by topology key and value.

@@ -1,10 +1,11 @@
-//! Nodes whose CPU and memory would be used in like shares are better.
-//! Spec: `NodeResourcesBalancedAllocation` of <https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>.
+//! Prefers nodes whose CPU and memory would be equally utilized.
+//! Spec: `NodeResourcesBalancedAllocation` in
+//! <https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>.
 
 use super::Score;
 use crate::place::{Candidate, Cycle};
 
-/// The row.
+/// The balanced allocation score.
 pub(super) const SCORE: Score = Score { weight: 1, all };
 
 fn all(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {

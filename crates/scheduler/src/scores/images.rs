@@ -1,16 +1,16 @@
-//! Nodes that have the pod's images are better, the more the larger these are.
-//! Spec: `ImageLocality` of <https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>.
+//! Prefers nodes that already have the pod's images, weighted by image size.
+//! Spec: `ImageLocality` in <https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>.
 
 use super::{MAX, Score};
 use crate::place::{Candidate, Cycle};
 
-/// The row.
+/// The ImageLocality score.
 pub(super) const SCORE: Score = Score { weight: 1, all };
 
-/// Images below this are pulled before anybody notices.
+/// Images smaller than this are pulled too quickly to matter.
 const SMALL: i64 = 23 << 20;
 
-/// Per container: above this more makes no difference.
+/// The size per container above which the score stops growing.
 const LARGE: i64 = 1000 << 20;
 
 fn all(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
@@ -26,7 +26,7 @@ fn all(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
     Some(nodes.iter().map(score).collect())
 }
 
-/// An image that is on few nodes counts less, so that pods do not all go where the first one went.
+/// An image on few nodes counts less, so that pods do not all follow the first one.
 fn worth(cycle: &Cycle<'_>, on: &Candidate<'_>, name: &str) -> i64 {
     let spread = cycle.snapshot.nodes_with_image(name) as f64 / cycle.snapshot.len() as f64;
     on.node.image(name).map_or(0, |bytes| (bytes as f64 * spread) as i64)

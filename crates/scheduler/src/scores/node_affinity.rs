@@ -1,10 +1,10 @@
-//! Nodes that the pod would like are better.
+//! Scores nodes by the pod's preferred node affinity.
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/#node-affinity-weight>.
 
 use super::{Score, stretched};
 use crate::place::{Candidate, Cycle};
 
-/// The row.
+/// The NodeAffinity score.
 pub(super) const SCORE: Score = Score { weight: 2, all };
 
 fn all(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {

@@ -1,10 +1,10 @@
-//! Nodes with more room left are better (upstream: least allocated).
+//! Prefers nodes with more unrequested CPU and memory (upstream's LeastAllocated).
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/resource-bin-packing/>.
 
 use super::{MAX, Score};
 use crate::place::{Candidate, Cycle};
 
-/// The row.
+/// The least-allocated score.
 pub(super) const SCORE: Score = Score { weight: 1, all };
 
 fn all(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
@@ -22,8 +22,8 @@ fn score(cycle: &Cycle<'_>, on: &Candidate<'_>) -> i64 {
     if count == 0 { 0 } else { sum / count }
 }
 
-/// What share of all is left.
+/// Returns the free fraction, scaled to `MAX`.
 fn share(left: i64, all: i64) -> i64 {
-    // Past 92 PB the product is too large; a hundredth of so much is exact enough.
+    // The product overflows above 92 PB. Dividing first is precise enough at that size.
     left.max(0).checked_mul(MAX).map_or_else(|| left / (all / MAX).max(1), |product| product / all)
 }

@@ -1,7 +1,8 @@
-//! Nodes in domains with fewer pods of the same kind are better: as the pod's constraints ask, or, where it has none, its
-//! controller's pods over nodes and zones.
+//! Prefers nodes in domains with fewer matching pods. A pod without constraints is spread over nodes and zones with its
+//! controller's other pods.
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/topology-spread-constraints/>.
-//! Leaves out: pods that have no controller but are in one Service; upstream spreads those too.
+//!
+//! Unlike upstream, pods that share only a Service and have no controller are not spread.
 
 use rustc_hash::FxHashMap;
 
@@ -16,24 +17,24 @@ use crate::{
     terms::Spread,
 };
 
-/// The row.
+/// The PodTopologySpread score.
 pub(super) const SCORE: Score = Score { weight: 2, all };
 
 /// The label whose domains are single nodes.
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
-/// What is wanted of pods that say nothing: topology key and skew.
+/// The default constraints: topology key and maximum skew.
 const USUAL: [(&str, i64); 2] = [(HOSTNAME, 3), ("topology.kubernetes.io/zone", 5)];
 
-/// One constraint and how pods are spread now.
+/// A constraint with its current pod counts.
 struct Constraint<'a> {
     key: &'a str,
     max_skew: i64,
-    /// Pods by domain, of the domains that are in question.
+    /// Pod counts for the domains of the feasible nodes.
     domains: FxHashMap<&'a str, i64>,
-    /// Pods by node, where each node is a domain.
+    /// Pod counts by node, if each node is its own domain.
     nodes: FxHashMap<Slot, i64>,
-    /// Evens out that a key with many domains has fewer pods in each.
+    /// Compensates for keys with many domains having fewer pods in each.
     weight: f64,
 }
 
@@ -71,8 +72,8 @@ fn usual() -> Vec<Spread> {
     USUAL.into_iter().map(of).collect()
 }
 
-/// How full the domains of each node are; `None` for a node that is out of the question. With `strict`, a node needs the
-/// labels of all constraints.
+/// Returns how full each node's domains are, or `None` for an ignored node. With `strict`, a node needs the labels of
+/// all constraints.
 fn scores<'a>(
     cycle: &'a Cycle<'a>,
     nodes: &[Candidate<'a>],
@@ -114,7 +115,7 @@ fn constraint<'a>(
     Constraint { key, max_skew: spread.max_skew, domains, nodes, weight: ((size + 2) as f64).ln() }
 }
 
-/// The domain in which a node's pods count.
+/// Returns the domain that a node's pods count towards.
 fn domain<'a>(pod: &Pod, node: Option<&'a Node>, spread: &Spread, has_all: &dyn Fn(&Node) -> bool) -> Option<&'a str> {
     let node = node.filter(|node| has_all(node) && counts(spread, pod, node))?;
     label(&node.labels, &spread.topology_key)
@@ -131,7 +132,7 @@ impl Constraint<'_> {
     }
 }
 
-/// The emptier the better.
+/// Inverts and scales the scores, so that emptier domains score higher.
 fn normalized(scores: &[Option<i64>]) -> Vec<i64> {
     let known = || scores.iter().copied().flatten();
     let (least, most) = (known().min().unwrap_or_default(), known().max().unwrap_or_default());

@@ -1,10 +1,10 @@
-//! Nodes with fewer taints that the pod would rather avoid are better.
-//! Spec: `PreferNoSchedule` of <https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/>.
+//! Prefers nodes with fewer untolerated `PreferNoSchedule` taints.
+//! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/>.
 
 use super::{MAX, Score, stretched};
 use crate::place::{Candidate, Cycle};
 
-/// The row.
+/// The TaintToleration score.
 pub(super) const SCORE: Score = Score { weight: 3, all };
 
 fn all(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {

@@ -1,4 +1,4 @@
-//! How many pods of a set may be taken away on purpose. Main type: [`Budget`].
+//! PodDisruptionBudgets, as used by preemption.
 //! Spec: <https://kubernetes.io/docs/tasks/run-application/configure-pdb/>.
 
 use std::collections::BTreeSet;
@@ -10,18 +10,18 @@ use serde_json::Value;
 use super::ClusterSnapshot;
 use crate::{pod::Pod, terms};
 
-/// What placing needs to know of a PodDisruptionBudget.
+/// The fields of a PodDisruptionBudget that preemption uses.
 #[derive(Clone, Debug)]
 pub struct Budget {
     namespace: String,
     selector: selector::Labels,
     allowed: i64,
-    /// Pods that are counted as gone.
+    /// The pods that are already counted as disrupted.
     disrupted: BTreeSet<String>,
 }
 
 impl Budget {
-    /// Reads the object.
+    /// Parses a PodDisruptionBudget.
     #[must_use]
     pub fn read(object: &Value) -> Self {
         let disrupted = object.pointer("/status/disruptedPods").and_then(Value::as_object);
@@ -39,7 +39,7 @@ impl Budget {
 }
 
 impl ClusterSnapshot {
-    /// Of pods that might go one after the other, which a budget would keep.
+    /// Pairs each pod with whether evicting it, after those before it, violates a budget.
     pub(crate) fn guarded(&self, pods: &[Arc<Pod>]) -> Vec<(Arc<Pod>, bool)> {
         let mut budgets: Vec<(&Budget, i64)> = self.budgets.values().map(|budget| (budget, budget.allowed)).collect();
         let guarded = |pod: &Arc<Pod>| {

@@ -1,5 +1,4 @@
-//! Pods that are alike to other pods, counted by node: a selector is matched once for each class, not for each pod.
-//! Main type: [`Classes`].
+//! Equivalence classes of pods, counted by node. A selector is matched once per class instead of once per pod.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -7,19 +6,18 @@ use std::sync::Arc;
 use super::Slot;
 use crate::{labels::Labels, pod::Pod, terms::PodTerm};
 
-/// Index of a class.
 type ClassId = usize;
 
-/// Pods of one namespace with equal labels, controller and wishes about other pods.
+/// Pods in one namespace with equal labels, controller and pod affinity.
 #[derive(Clone, Debug)]
 pub(crate) struct Class {
-    /// One of them; stands for all in what they have in common.
+    /// A pod that represents the class.
     pub(crate) like: Arc<Pod>,
-    /// How many are on which node.
+    /// The number of pods on each node.
     pub(crate) nodes: BTreeMap<Slot, i64>,
 }
 
-/// What pods of a class have in common.
+/// The fields that define a class.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Identity {
     namespace: String,
@@ -29,14 +27,14 @@ struct Identity {
     wishes: String,
 }
 
-/// See the file's head.
+/// All pod classes and their indexes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Classes {
     all: BTreeMap<ClassId, Class>,
     next: ClassId,
     ids: HashMap<Identity, ClassId>,
     by_namespace: HashMap<String, BTreeSet<ClassId>>,
-    /// Those that say whom of other namespaces they want near or far.
+    /// The classes with affinity terms for other namespaces.
     far_reaching: BTreeSet<ClassId>,
 }
 
@@ -82,26 +80,26 @@ impl Classes {
         }
     }
 
-    /// Those that a term may mean.
+    /// Returns the classes that a term may match.
     pub(crate) fn in_reach_of<'a>(&'a self, term: &'a PodTerm) -> impl Iterator<Item = &'a Class> {
         let only = term.only_namespaces();
         let named = only.into_iter().flatten().flat_map(|namespace| self.within(namespace));
         named.chain(only.is_none().then(|| self.all.values()).into_iter().flatten())
     }
 
-    /// Those of a namespace.
+    /// Returns the classes in a namespace.
     pub(crate) fn within(&self, namespace: &str) -> impl Iterator<Item = &Class> {
         self.by_namespace.get(namespace).into_iter().flatten().filter_map(|id| self.all.get(id))
     }
 
-    /// Those that may have wishes about pods of this namespace.
+    /// Returns the classes whose affinity terms may match pods in this namespace.
     pub(crate) fn wishing<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Class> {
         let others = self.far_reaching.iter().filter_map(|id| self.all.get(id));
         self.within(namespace).chain(others.filter(move |class| class.like.namespace != namespace))
     }
 }
 
-/// Whether a pod has wishes about pods of other namespaces.
+/// Returns whether a pod has affinity terms for other namespaces.
 fn reaches_far(pod: &Pod) -> bool {
     let mut terms = pod.near.iter().chain(&pod.far).chain(pod.liked_pods.iter().map(|liked| &liked.term));
     terms.any(|term| term.only_namespaces().is_none_or(|only| only.iter().any(|one| *one != pod.namespace)))

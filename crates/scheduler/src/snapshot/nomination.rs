@@ -1,5 +1,5 @@
-//! Nodes that are kept for pods while others go from them. Spec:
-//! <https://kubernetes.io/docs/concepts/scheduling-eviction/pod-priority-preemption/#user-exposed-information>.
+//! Nominations, which reserve capacity on a node for a pod while its victims terminate.
+//! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/pod-priority-preemption/#user-exposed-information>.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use super::{ClusterSnapshot, NodeState};
 use crate::{amounts::Amounts, pod::Pod};
 
 impl ClusterSnapshot {
-    /// Keeps a node for a pod; with no name, none any more.
+    /// Nominates a node for a pod. An empty name clears the nomination.
     pub fn nominate(&mut self, pod: &Arc<Pod>, node: &str) {
         self.withdraw(&pod.key());
         if !node.is_empty() {
@@ -17,7 +17,7 @@ impl ClusterSnapshot {
         }
     }
 
-    /// Keeps none for it any more.
+    /// Clears a pod's nomination.
     pub fn withdraw(&mut self, key: &str) {
         let node = self.nominated.remove(key);
         if let Some(slot) = node.and_then(|node| self.by_name.get(&node).copied()) {
@@ -26,7 +26,7 @@ impl ClusterSnapshot {
         }
     }
 
-    /// The node that is kept for a pod.
+    /// Returns a pod's nominated node.
     #[must_use]
     pub fn nominated(&self, key: &str) -> Option<&str> {
         self.nominated.get(key).map(String::as_str)
@@ -34,12 +34,12 @@ impl ClusterSnapshot {
 }
 
 impl NodeState {
-    /// Pods for which the node is kept from another.
+    /// Returns the other nominated pods of equal or higher priority.
     pub(crate) fn kept_from<'a>(&'a self, pod: &'a Pod) -> impl Iterator<Item = &'a Arc<Pod>> {
         self.awaited.values().filter(|other| other.priority >= pod.priority && other.uid != pod.uid)
     }
 
-    /// What those ask for.
+    /// Returns the total requests of those pods.
     pub(crate) fn amounts_kept_from(&self, pod: &Pod) -> Amounts {
         let mut kept = Amounts::default();
         self.kept_from(pod).for_each(|other| kept.add(&other.requests));

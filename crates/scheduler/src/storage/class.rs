@@ -1,4 +1,4 @@
-//! A StorageClass as placing sees it. Main type: [`Class`].
+//! The scheduler's view of a StorageClass.
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/storage-class-v1/>.
 
 use api::{
@@ -12,16 +12,15 @@ use serde_json::Value;
 
 use crate::node::Node;
 
-/// See the file's head.
+/// The fields of a StorageClass that scheduling uses.
 #[derive(Clone, Debug)]
 pub(crate) struct Class {
-    /// Its claims wait for their first pod.
+    /// Whether the binding mode is `WaitForFirstConsumer`.
     pub(super) waits: bool,
-    /// Who makes volumes for its claims.
     pub(super) provisioner: String,
-    /// Whether anybody does.
+    /// Whether the class supports dynamic provisioning.
     provisions: bool,
-    /// Where: terms of which a node must meet one, if there are any; a broken one is `None`.
+    /// The allowed topologies, of which a node must match one if there are any. An invalid term is `None`.
     topologies: Vec<Option<Vec<Requirement>>>,
 }
 
@@ -41,7 +40,7 @@ impl Class {
         }
     }
 
-    /// Whether a volume can be made that a node reaches.
+    /// Returns whether the class can provision a volume for the node.
     pub(super) fn provisions_for(&self, node: &Node) -> bool {
         let meets = |term: &Option<Vec<Requirement>>| {
             term.as_ref().is_some_and(|all| all.iter().all(|one| one.matches(&node.labels)))

@@ -1,5 +1,6 @@
-//! What drivers of storage say of nodes: how many volumes one may have, and where there is room for new ones. Main type: [`Drivers`].
-//! Spec: <https://kubernetes.io/docs/concepts/storage/storage-limits/>, <https://kubernetes.io/docs/concepts/storage/storage-capacity/>.
+//! CSI volume limits and storage capacity.
+//! Spec: <https://kubernetes.io/docs/concepts/storage/storage-limits/>,
+//! <https://kubernetes.io/docs/concepts/storage/storage-capacity/>.
 
 use std::collections::{HashMap, HashSet};
 
@@ -13,28 +14,28 @@ use serde_json::Value;
 
 use crate::node::Node;
 
-/// See the file's head.
+/// The limits and capacity that CSI drivers publish.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Drivers {
-    /// Most volumes of a driver on a node, by the node's name.
+    /// The maximum number of volumes, by node and driver.
     limits: HashMap<String, HashMap<String, usize>>,
-    /// Drivers that tell how much room they have.
+    /// The drivers that publish their capacity.
     measured: HashSet<String>,
-    /// What they tell, by namespace and name.
+    /// The CSIStorageCapacity objects, by namespace and name.
     rooms: HashMap<String, Room>,
 }
 
-/// Room of a class on some nodes.
+/// The capacity of a class on a set of nodes.
 #[derive(Clone, Debug)]
 struct Room {
     class: String,
     nodes: Labels,
-    /// Bytes of the largest volume that can be made.
+    /// The largest volume that can be provisioned, in bytes.
     bytes: i64,
 }
 
 impl Drivers {
-    /// A CSINode came or changed, or is gone.
+    /// Adds, updates or removes a CSINode.
     pub(crate) fn set_node(&mut self, name: &str, node: Option<&Value>) {
         let limit = |driver: &Value| {
             let most = usize::try_from(driver.pointer("/allocatable/count")?.as_i64()?).ok()?;
@@ -48,7 +49,7 @@ impl Drivers {
         }
     }
 
-    /// A CSIDriver came or changed, or is gone.
+    /// Adds, updates or removes a CSIDriver.
     pub(crate) fn set_driver(&mut self, name: &str, driver: Option<&Value>) {
         match driver.is_some_and(|driver| is_true(driver, "/spec/storageCapacity")) {
             true => _ = self.measured.insert(name.to_owned()),
@@ -56,7 +57,7 @@ impl Drivers {
         }
     }
 
-    /// A CSIStorageCapacity came or changed, or is gone.
+    /// Adds, updates or removes a CSIStorageCapacity.
     pub(crate) fn set_room(&mut self, key: &str, room: Option<&Value>) {
         let Some(room) = room else {
             self.rooms.remove(key);
@@ -73,12 +74,13 @@ impl Drivers {
         self.rooms.insert(key.to_owned(), told);
     }
 
-    /// Most volumes of drivers on a node, if any of them says so.
+    /// Returns a node's volume limits by driver, if it has any.
     pub(crate) fn limits(&self, node: &str) -> Option<&HashMap<String, usize>> {
         self.limits.get(node)
     }
 
-    /// Whether a driver can make a volume of a class for a claim that a node reaches, as far as it tells.
+    /// Returns whether the driver has capacity for the claim on the node. True if the driver does not publish its
+    /// capacity.
     pub(crate) fn have_room(&self, driver: &str, class: &str, claim: &Value, node: &Node) -> bool {
         let size = claim.pointer("/spec/resources/requests/storage").and_then(|size| Quantity::from_json(size).ok());
         let Some(size) = size.filter(|_| self.measured.contains(driver)) else { return true };
@@ -87,7 +89,7 @@ impl Drivers {
     }
 }
 
-/// Labels of a volume that say where it is; a node elsewhere does not reach it.
+/// The volume labels that restrict it to a zone or region.
 const ZONES: [&str; 4] = [
     "topology.kubernetes.io/zone",
     "topology.kubernetes.io/region",
@@ -95,7 +97,8 @@ const ZONES: [&str; 4] = [
     "failure-domain.beta.kubernetes.io/region",
 ];
 
-/// Whether a volume is in the zone of a node; one without any zone is everywhere. A label may name several, with `__` between them.
+/// Returns whether the node is in the volume's zone. Missing labels do not restrict. A label can list several zones
+/// separated by `__`.
 pub(crate) fn is_near(volume: &Value, node: &Node) -> bool {
     let of_node = |key: &str| crate::labels::label(&node.labels, key);
     let has_zone = ZONES.iter().any(|key| of_node(key).is_some());

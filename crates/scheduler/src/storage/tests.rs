@@ -1,11 +1,11 @@
-//! Placements of pods with claims: the node and what is chosen, or the words of a refusal.
+//! Tests of scheduling pods with PVCs.
 
 use serde_json::{Value, json};
 
 use super::*;
 use crate::{ClusterSnapshot, Node, Pod, place, tests::merge};
 
-/// Nodes `a` and `b`, a class that waits and one that also provisions.
+/// Returns a cluster with nodes `a` and `b`, and delayed-binding classes with and without a provisioner.
 fn cluster() -> ClusterSnapshot {
     let mut snapshot = ClusterSnapshot::default();
     for name in ["a", "b"] {
@@ -58,7 +58,7 @@ fn pod() -> Pod {
     Pod::read(&json!({ "metadata": metadata, "spec": { "volumes": volumes } })).unwrap()
 }
 
-/// Checks where the pod goes and what is chosen first (`volume v` or `make`), or why it goes nowhere.
+/// Checks the pod's node and volume choice (`volume v` or `make`), or why it is unschedulable.
 fn check(claim: Option<Value>, volumes: &[Value], expect: &str) {
     let mut snapshot = cluster();
     snapshot.storage.set_claim("n/c", claim);
@@ -79,7 +79,7 @@ fn told(snapshot: &ClusterSnapshot) -> String {
 }
 
 #[test]
-fn a_pod_goes_where_its_volume_is() {
+fn pod_follows_bound_volume() {
     for node in ["a", "b"] {
         let (claim, volume) = bound(node);
         check(Some(claim), &[volume], node);
@@ -90,7 +90,7 @@ fn a_pod_goes_where_its_volume_is() {
 }
 
 #[test]
-fn what_is_wrong_with_a_claim_is_said() {
+fn reports_claim_problems() {
     check(None, &[], "persistentvolumeclaim \"c\" not found");
     let lost = json!({ "spec": { "volumeName": "v" }, "status": { "phase": "Lost" } });
     check(
@@ -106,7 +106,7 @@ fn what_is_wrong_with_a_claim_is_said() {
 }
 
 #[test]
-fn a_claim_that_waits_gets_the_smallest_volume_of_a_node() {
+fn delayed_claim_gets_smallest_volume() {
     let none = json!({});
     let all = [volume("big", "3Gi", "a", &none), volume("fits", "2Gi", "a", &none), volume("small", "1Gi", "b", &none)];
     check(Some(claim("wait", "2Gi", &none)), &all, "a: volume fits");
@@ -118,7 +118,7 @@ fn a_claim_that_waits_gets_the_smallest_volume_of_a_node() {
 }
 
 #[test]
-fn a_volume_is_made_where_the_class_allows_it_and_only_once() {
+fn provisions_once_within_allowed_topology() {
     let none = json!({});
     check(Some(claim("make-on-b", "1Gi", &none)), &[], "b: make");
     let on_a = json!({ "metadata": { "annotations": { (SELECTED_NODE): "a" } } });
@@ -131,7 +131,7 @@ fn a_volume_is_made_where_the_class_allows_it_and_only_once() {
 }
 
 #[test]
-fn what_is_promised_is_not_given_twice() {
+fn assumed_volume_is_not_reused() {
     let mut snapshot = cluster();
     snapshot.storage.set_claim("n/c", Some(claim("wait", "1Gi", &json!({}))));
     snapshot.storage.set_volume("v", Some(volume("v", "1Gi", "a", &json!({}))));
@@ -143,7 +143,7 @@ fn what_is_promised_is_not_given_twice() {
 }
 
 #[test]
-fn pods_that_share_a_claim_share_what_is_chosen() {
+fn pods_sharing_claim_share_choice() {
     let mut snapshot = cluster();
     snapshot.storage.set_claim("n/c", Some(claim("wait", "1Gi", &json!({}))));
     for (name, node) in [("u", "a"), ("v", "b"), ("w", "b")] {
@@ -162,7 +162,7 @@ fn pods_that_share_a_claim_share_what_is_chosen() {
         let make = json!({ "spec": { "storageClassName": "make" } });
         snapshot.storage.set_volume("w", Some(volume("w", "1Gi", node, &make)));
         snapshot.storage.promise(&chosen, node);
-        assert_eq!(told(&snapshot), format!("{node}: volume w"), "no second one is made");
+        assert_eq!(told(&snapshot), format!("{node}: volume w"), "no second volume is provisioned");
         snapshot.storage.forget(&chosen);
     }
     snapshot.storage.set_volume("w", None);
@@ -175,7 +175,7 @@ fn pods_that_share_a_claim_share_what_is_chosen() {
 }
 
 #[test]
-fn one_pod_alone_uses_a_claim_that_says_so() {
+fn enforces_read_write_once_pod() {
     let mut snapshot = cluster();
     let (mut claim, volume) = bound("a");
     snapshot.storage.set_volume("v", Some(volume));
@@ -191,7 +191,7 @@ fn one_pod_alone_uses_a_claim_that_says_so() {
 }
 
 #[test]
-fn a_node_has_no_more_volumes_than_its_driver_attaches() {
+fn enforces_volume_limits() {
     let mut snapshot = cluster();
     let driver = |most: i64| json!({ "spec": { "drivers": [{ "name": "d", "allocatable": { "count": most } }] } });
     for (name, most) in [("a", 0), ("b", 1)] {
@@ -221,7 +221,7 @@ fn a_node_has_no_more_volumes_than_its_driver_attaches() {
 }
 
 #[test]
-fn a_volume_is_made_where_its_driver_has_room() {
+fn respects_storage_capacity() {
     let mut snapshot = cluster();
     let room = |node: &str, size: &str| {
         let topology = json!({ "matchLabels": { "kubernetes.io/hostname": node } });
@@ -239,7 +239,7 @@ fn a_volume_is_made_where_its_driver_has_room() {
 }
 
 #[test]
-fn a_volume_is_used_in_its_zone() {
+fn respects_volume_zone() {
     let node = |zone: &str| {
         let labels = json!({ "topology.kubernetes.io/zone": zone });
         Node::read(&json!({ "metadata": { "name": "x", "labels": labels } })).unwrap()

@@ -1,4 +1,4 @@
-//! A PersistentVolume as placing sees it. Main type: [`Volume`].
+//! The scheduler's view of a PersistentVolume.
 //! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#node-affinity>.
 
 use api::{
@@ -10,11 +10,11 @@ use serde_json::Value;
 
 use crate::{node::Node, raw, terms::NodeTerm};
 
-/// See the file's head.
+/// A PersistentVolume with its parsed node affinity.
 #[derive(Clone, Debug)]
 pub(crate) struct Volume {
     object: Value,
-    /// Terms of which a node must meet one; `None`: every node reaches it. One that cannot be read is met by none.
+    /// The terms of which a node must match one, or `None` if every node has access. An invalid term matches no node.
     terms: Option<Vec<NodeTerm>>,
 }
 
@@ -42,12 +42,12 @@ impl Volume {
         fit::class(&self.object).unwrap_or_default()
     }
 
-    /// Whether a claim may still get it.
+    /// Returns whether the volume can still be bound.
     pub(super) fn is_free(&self) -> bool {
         !matches!(text(&self.object, "/status/phase"), "Bound" | "Released" | "Failed")
     }
 
-    /// Whether a node can mount it.
+    /// Returns whether the node can mount the volume.
     pub(super) fn is_reached_by(&self, node: &Node) -> bool {
         self.terms.as_ref().is_none_or(|terms| terms.iter().any(|term| term.matches(node)))
     }

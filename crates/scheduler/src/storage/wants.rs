@@ -1,5 +1,5 @@
-//! What a pod's claims ask of its node. Main type: [`Wants`], made once for a placement.
-//! Spec: <https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>, VolumeBinding.
+//! A pod's PVCs, resolved once per scheduling attempt.
+//! Spec: VolumeBinding in <https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>.
 
 use std::collections::BTreeSet;
 
@@ -13,47 +13,47 @@ use serde_json::Value;
 use super::{Choice, Class, Drivers, Storage, Volume, bound, drivers::is_near, once};
 use crate::{node::Node, pod::Pod, snapshot::ClusterSnapshot};
 
-/// A bound volume is not to be reached from a node.
+/// The reason when the node cannot access a bound volume.
 const CONFLICT: &str = "node(s) didn't match PersistentVolume's node affinity";
 
-/// A claim finds no volume on a node, and none can be made there.
+/// The reason when a claim has no volume on the node and none can be provisioned.
 const NONE_FREE: &str = "node(s) didn't find available persistent volumes to bind";
 
-/// None can be made there, for its driver says that it has no room.
+/// The reason when the driver reports too little capacity.
 const NO_ROOM: &str = "node(s) did not have enough free storage";
 
-/// A claim's volume is gone.
+/// The reason when a claim's volume does not exist.
 const GONE: &str = "node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)";
 
-/// See the file's head.
+/// The volume requirements of one pod.
 #[derive(Default)]
 pub(crate) struct Wants<'a> {
-    /// Volumes of its bound claims; `None` for those that are gone.
+    /// The volumes of the bound claims, or `None` for a missing volume.
     bound: Vec<Option<&'a Volume>>,
-    /// Claims that wait for this pod, the smallest first.
+    /// The delayed-binding claims, smallest first.
     waiting: Vec<Waiting<'a>>,
-    /// Another pod uses a claim of which only one may make use.
+    /// Whether another pod uses one of its ReadWriteOncePod claims.
     pub(crate) taken: bool,
 }
 
-/// A claim that waits for its first pod.
+/// An unbound claim with delayed binding.
 struct Waiting<'a> {
     key: String,
     claim: &'a Value,
     class: &'a Class,
     candidates: Vec<&'a Volume>,
-    /// Another pod waits for the only one of these: no volume is made besides.
+    /// Whether a volume is already assumed for another pod with this claim, so that none is provisioned.
     is_promised: bool,
-    /// Where its volume is being made.
+    /// The node on which its volume is being provisioned.
     node: Option<&'a str>,
     drivers: &'a Drivers,
 }
 
 impl<'a> Wants<'a> {
-    /// What a pod wants.
+    /// Resolves a pod's claims.
     ///
     /// # Errors
-    /// Why no node will do, in upstream's words.
+    /// Returns the reason, in upstream's wording, if no node can be feasible.
     pub(crate) fn of(pod: &Pod, snapshot: &'a ClusterSnapshot) -> Result<Self, String> {
         let (storage, mut wants) = (&snapshot.storage, Self::default());
         let mut immediate = false;
@@ -73,10 +73,10 @@ impl<'a> Wants<'a> {
         if immediate { Err("pod has unbound immediate PersistentVolumeClaims".to_owned()) } else { Ok(wants) }
     }
 
-    /// What has to be done about its claims for it to run on a node.
+    /// Returns the choices needed to run the pod on a node.
     ///
     /// # Errors
-    /// Why it cannot, in upstream's words.
+    /// Returns the reason, in upstream's wording, if the node is not feasible.
     pub(crate) fn on(&self, node: &Node) -> Result<Vec<Choice>, &'static str> {
         for volume in &self.bound {
             if !volume.ok_or(GONE)?.is_reached_by(node) {
@@ -87,12 +87,12 @@ impl<'a> Wants<'a> {
         self.waiting.iter().map(|one| one.on(node, &mut taken)).collect()
     }
 
-    /// Whether it wants no volume.
+    /// Returns whether the pod has no claims.
     pub(crate) fn is_empty(&self) -> bool {
         self.bound.is_empty() && self.waiting.is_empty()
     }
 
-    /// Whether its volumes are in the node's zone.
+    /// Returns whether the bound volumes are in the node's zone.
     pub(crate) fn are_near(&self, node: &Node) -> bool {
         self.bound.iter().flatten().all(|volume| is_near((*volume).as_ref(), node))
     }

@@ -1,4 +1,4 @@
-//! Events that have left the shared window, retained per collection. Main type: [`Overflow`].
+//! Events that have left the shared window, retained per collection.
 //!
 //! The window evicts the oldest transaction of any collection, so one busy collection would expire the watches of all
 //! others. The overflow evicts from its largest collection instead. It is local to a node and is not in snapshots.
@@ -14,13 +14,13 @@ use crate::{Batch, Revision, window::weight};
 /// Bytes retained across all collections: about 2,500 changes of a pod.
 pub(super) const OVERFLOW_BYTES: usize = 4 << 20;
 
-/// Collections that are tracked. Only the churn of very many custom kinds reaches it, which restarts the overflow.
+/// Maximum tracked collections. Only the churn of very many custom kinds reaches it, which resets the overflow.
 const COLLECTIONS_MAX: usize = 4_096;
 
 /// The newest evicted events of each collection. A collection is the first two segments of a key.
 #[derive(Debug, Default)]
 pub(super) struct Overflow {
-    /// Nothing is known of events up to this revision.
+    /// Events up to this revision are unknown.
     floor: Revision,
     collections: BTreeMap<Arc<str>, Collection>,
     bytes: usize,
@@ -35,12 +35,12 @@ struct Collection {
 }
 
 impl Overflow {
-    /// An empty overflow for a window that begins after `floor`.
+    /// Creates an empty overflow for a window that begins after `floor`.
     pub(super) fn new(floor: Revision) -> Self {
         Self { floor, ..Self::default() }
     }
 
-    /// Takes a transaction that the window has evicted.
+    /// Adds a transaction that the window has evicted.
     pub(super) fn push(&mut self, batch: &Batch) {
         let mut places: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for (place, event) in batch.iter().enumerate() {
@@ -67,8 +67,8 @@ impl Overflow {
         }
     }
 
-    /// The evicted transactions after a revision in the collection of a key prefix, oldest first. `None` if some were
-    /// dropped, or if the prefix spans several collections.
+    /// Returns the evicted transactions after `revision` in a key prefix's collection, oldest first. Returns `None` if
+    /// some were dropped, or if the prefix spans several collections.
     pub(super) fn after<'a>(
         &'a self,
         prefix: &str,

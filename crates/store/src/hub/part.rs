@@ -1,16 +1,16 @@
-//! Parts of a batch. Main function: [`within`].
+//! Selects the events of a batch that a watcher sees.
 
 use std::sync::Arc;
 
 use crate::{Batch, Event, Record, Scope};
 
-/// The part of a batch within a scope, shared where it is the whole; `None` where it is nothing.
+/// Returns the events of a batch that are in `scope`, or `None` if there are none. Shares the batch if all are.
 pub(super) fn within(scope: &Scope, batch: &Batch) -> Option<Batch> {
     let places: Vec<_> = (0..batch.len()).filter(|place| sees(scope, &batch[*place])).collect();
     (!places.is_empty()).then(|| part(batch, &places))
 }
 
-/// These events of a batch.
+/// Returns the events at the given positions.
 pub(super) fn part(batch: &Batch, places: &[usize]) -> Batch {
     match places.len() == batch.len() {
         true => batch.clone(),

@@ -1,8 +1,9 @@
-//! One watcher's place in the hub: its buffer and how far it is. Main type: [`Subscription`].
+//! One watcher's buffer and position in the hub.
 //!
-//! A subscription is either live (the hub puts batches into its buffer) or behind (it reads them from the window, when it
-//! is polled). Overflow makes it drop its buffer and fall behind, so a stalled watcher keeps nothing alive.
-//! Locks are taken in the order hub, subscription.
+//! A subscription is either live, with the hub pushing batches into its buffer, or behind, reading them from the window
+//! when polled. On overflow it drops its buffer and falls behind, so a stalled watcher retains no memory.
+//!
+//! Lock order: hub, then subscription.
 
 use std::{collections::VecDeque, task::Waker};
 
@@ -11,18 +12,19 @@ use parking_lot::Mutex;
 use super::{overflow::Overflow, part::within};
 use crate::{Batch, Revision, Scope, WatchError, Window};
 
-/// Transactions a live watcher may leave unread: some 10 ms of a busy cluster. More is read from the window.
+/// Unread transactions that a live watcher may buffer, about 10 ms of a busy cluster. Beyond that it reads from the
+/// window.
 pub(super) const BUFFERED_BATCHES: usize = 64;
 
-/// Transactions of the window looked through at a time, so that catching up holds the hub's lock for microseconds.
+/// Window transactions scanned at a time, so that catching up holds the hub's lock only for microseconds.
 const SCANNED_BATCHES: usize = 512;
 
-/// A watcher as the hub sees it.
+/// The hub's side of a watcher.
 #[derive(Debug)]
 pub(super) struct Subscription {
     id: u64,
     scope: Scope,
-    /// Only what comes after this was asked for.
+    /// Only events after this revision are delivered.
     after: Revision,
     inner: Mutex<Inner>,
 }
@@ -30,7 +32,8 @@ pub(super) struct Subscription {
 #[derive(Debug)]
 struct Inner {
     buffer: VecDeque<Batch>,
-    /// Behind: everything up to here is delivered, buffered or out of scope. `None` while live.
+    /// If the watcher is behind: the revision up to which all events are delivered, buffered or out of scope. `None`
+    /// while live.
     behind: Option<Revision>,
     ended: Option<WatchError>,
     waker: Option<Waker>,
@@ -50,7 +53,7 @@ impl Subscription {
         &self.scope
     }
 
-    /// Buffers a batch where the watcher is live; returns whom to wake.
+    /// Buffers a batch if the watcher is live, and returns the waker to call.
     pub(super) fn deliver(&self, batch: &Batch) -> Option<Waker> {
         let mut inner = self.inner.lock();
         if inner.behind.is_some() || inner.ended.is_some() || batch[0].revision <= self.after {
@@ -60,27 +63,27 @@ impl Subscription {
             inner.buffer.push_back(batch.clone());
             return inner.waker.take();
         }
-        // Nothing in scope lies between what was delivered and the first batch buffered.
+        // No event in scope lies between the last delivered batch and the first buffered one.
         inner.behind = inner.buffer.front().map(|first| Revision(first[0].revision.0 - 1));
         inner.buffer = VecDeque::new();
         inner.waker.take()
     }
 
-    /// The window was replaced, and a live watcher has been shown everything up to `seen`.
+    /// Switches to reading from a replaced window. A live watcher has received everything up to `seen`.
     pub(super) fn fall_behind(&self, seen: Revision) -> Option<Waker> {
         let mut inner = self.inner.lock();
         inner.behind.get_or_insert(seen.max(self.after));
         inner.waker.take()
     }
 
-    /// Ends the watch after what is buffered.
+    /// Ends the watch after its buffered events.
     pub(super) fn end(&self, error: WatchError) -> Option<Waker> {
         let mut inner = self.inner.lock();
         inner.ended.get_or_insert(error);
         inner.waker.take()
     }
 
-    /// The next item; notes the waker where there is nothing to do.
+    /// Returns the next item, or registers the waker if there is none.
     pub(super) fn poll_buffer(&self, waker: &Waker) -> Buffered {
         let mut inner = self.inner.lock();
         if let Some(batch) = inner.buffer.pop_front() {
@@ -99,7 +102,7 @@ impl Subscription {
         Buffered::Empty
     }
 
-    /// Reads a further part of the window, called under the hub's lock.
+    /// Buffers the next part of the window. Called under the hub's lock.
     pub(super) fn catch_up(&self, window: &Window, overflow: &Overflow, compacted: Revision) {
         let mut inner = self.inner.lock();
         let Some(mut reached) = inner.behind else { return };
@@ -120,15 +123,15 @@ impl Subscription {
     }
 }
 
-/// What a watcher finds in its subscription.
+/// The result of polling a subscription.
 #[derive(Debug)]
 pub(super) enum Buffered {
     /// A transaction.
     Batch(Batch),
-    /// Nothing, and nothing to come but this.
+    /// The buffer is empty and the watch has ended.
     Ended(WatchError),
-    /// Nothing here, but perhaps in the window.
+    /// The buffer is empty, but the window may have more.
     Behind,
-    /// Nothing new; the waker is noted.
+    /// There is nothing new, and the waker is registered.
     Empty,
 }

@@ -1,4 +1,4 @@
-//! Tests of the hub: catching up, overflow, lagging, disconnecting, and what a watcher costs.
+//! Tests of the hub: catching up, overflow, lagging, disconnecting and the cost of watchers.
 
 use std::time::Instant;
 
@@ -9,7 +9,7 @@ use super::*;
 use crate::suite::{command, put, put_indexed, scope};
 use crate::{Entry, Incarnation, WINDOW_EVENTS};
 
-/// Puts a new content under a key and publishes it.
+/// Writes a new value to a key and publishes it.
 fn write(state: &mut State, hub: &Hub, key: &str) -> Revision {
     let index = state.applied().index + 1;
     let op = put_indexed(key, &index.to_string(), &[("kind", key)]);
@@ -18,7 +18,7 @@ fn write(state: &mut State, hub: &Hub, key: &str) -> Revision {
     state.revision()
 }
 
-/// Revisions that can be read without waiting, and the error after them.
+/// Returns the revisions that are ready without waiting, and the error that follows them.
 fn drain(watch: &mut Watch) -> (Vec<u64>, Option<WatchError>) {
     let mut revisions = Vec::new();
     for _ in 0..WINDOW_EVENTS {
@@ -33,7 +33,7 @@ fn drain(watch: &mut Watch) -> (Vec<u64>, Option<WatchError>) {
 }
 
 #[test]
-fn reads_on_from_the_window_after_an_overflow() {
+fn continues_from_window_after_overflow() {
     let (mut state, hub) = (State::default(), Hub::default());
     let mut watch = hub.watch(scope(""), Revision(0)).unwrap();
     assert_eq!(drain(&mut watch), (vec![], None));
@@ -45,7 +45,7 @@ fn reads_on_from_the_window_after_an_overflow() {
 }
 
 #[test]
-fn a_quiet_scope_does_not_lag_behind_a_busy_store() {
+fn quiet_scope_does_not_lag_in_busy_store() {
     let (mut state, hub) = (State::default(), Hub::default());
     let mut quiet = hub.watch(scope("/quiet"), Revision(0)).unwrap();
     let mut stalled = hub.watch(scope("/busy"), Revision(0)).unwrap();
@@ -63,7 +63,7 @@ fn a_quiet_scope_does_not_lag_behind_a_busy_store() {
 }
 
 #[test]
-fn a_watch_that_is_pending_has_missed_nothing() {
+fn pending_watch_has_missed_nothing() {
     let (mut state, hub) = (State::default(), Hub::default());
     (0..2_000).for_each(|_| _ = write(&mut state, &hub, "/busy"));
     let last = write(&mut state, &hub, "/quiet");
@@ -71,7 +71,7 @@ fn a_watch_that_is_pending_has_missed_nothing() {
 }
 
 #[test]
-fn waits_for_a_revision_that_is_yet_to_come() {
+fn waits_for_future_revision() {
     let (mut state, hub) = (State::default(), Hub::default());
     let mut watch = hub.watch(scope(""), Revision(2)).unwrap();
     (0..4).for_each(|_| _ = write(&mut state, &hub, "/a"));
@@ -83,7 +83,7 @@ fn waits_for_a_revision_that_is_yet_to_come() {
 }
 
 #[test]
-fn disconnecting_ends_watches_after_what_they_have() {
+fn disconnect_ends_watches_after_buffered_events() {
     let (mut state, hub) = (State::default(), Hub::default());
     let mut watch = hub.watch(scope(""), Revision(0)).unwrap();
     assert_eq!(drain(&mut watch), (vec![], None));
@@ -96,7 +96,7 @@ fn disconnecting_ends_watches_after_what_they_have() {
 }
 
 #[test]
-fn a_restored_window_continues_watches_that_it_reaches() {
+fn restored_window_continues_watches_it_covers() {
     let (mut state, hub) = (State::default(), Hub::default());
     let mut near = hub.watch(scope(""), Revision(0)).unwrap();
     let other = Hub::default();
@@ -111,7 +111,7 @@ fn a_restored_window_continues_watches_that_it_reaches() {
 }
 
 #[test]
-fn dropping_watches_leaves_nothing_behind() {
+fn dropped_watches_leave_no_state() {
     let hub = Hub::default();
     let index = Some((Arc::from("node"), Arc::from("n1")));
     let watches = [scope(""), scope("/a/"), Scope { prefix: "/a/".into(), index }];
@@ -122,7 +122,7 @@ fn dropping_watches_leaves_nothing_behind() {
 }
 
 #[test]
-fn ten_thousand_watchers_of_other_keys_cost_a_write_nothing() {
+fn unrelated_watchers_do_not_slow_writes() {
     let time = |watchers: usize| {
         let (mut state, hub) = (State::default(), Hub::default());
         let scopes = (0..watchers).map(|n| scope(&format!("/other/{n}")));
@@ -133,12 +133,12 @@ fn ten_thousand_watchers_of_other_keys_cost_a_write_nothing() {
         start.elapsed()
     };
     let (few, many) = (time(10), time(10_000));
-    // All watchers would cost a thousand times more; a machine that is busy elsewhere, a few times.
+    // Visiting all watchers would be a thousand times slower. A loaded machine accounts for only a few times.
     assert!(many < few * 50, "{few:?} became {many:?}");
 }
 
 #[test]
-fn shares_one_batch_among_the_watchers_of_a_scope() {
+fn shares_batch_among_watchers_of_scope() {
     let (mut state, hub) = (State::default(), Hub::default());
     let mut watches = [(); 2].map(|()| hub.watch(scope("/a"), Revision(0)).unwrap());
     watches.iter_mut().for_each(|watch| assert_eq!(drain(watch), (vec![], None)));
@@ -149,7 +149,7 @@ fn shares_one_batch_among_the_watchers_of_a_scope() {
 }
 
 #[test]
-fn a_busy_collection_expires_only_its_own_watches() {
+fn busy_collection_expires_only_its_own_watches() {
     let (mut state, hub) = (State::default(), Hub::default());
     let mut slow = hub.watch(scope("core/quiet/ns/"), Revision(0)).unwrap();
     let early: Vec<u64> = (0..600).map(|_| write(&mut state, &hub, "core/quiet/ns/a").0).collect();
@@ -167,6 +167,6 @@ fn a_busy_collection_expires_only_its_own_watches() {
     assert_eq!(from(&hub, "core/quiet/ns/", 7), Ok((all[7..].to_vec(), None)));
     assert_eq!(from(&hub, "core/unused/", 0), Ok((vec![], None)));
     assert!(from(&hub, "core/busy/", 0).is_err() && from(&hub, "core/", 0).is_err());
-    // A snapshot does not say what was evicted before it.
+    // A snapshot does not record what was evicted before it.
     assert!(from(&Hub::new(&state), "core/quiet/ns/", 7).is_err());
 }

@@ -1,4 +1,4 @@
-//! Who wants which event: watchers by key prefix, and by index pair below it. Main type: [`Topics`].
+//! Indexes watchers by key prefix, and within a prefix by index pair.
 
 use std::collections::BTreeMap;
 use std::{sync::Arc, task::Waker};
@@ -6,14 +6,14 @@ use std::{sync::Arc, task::Waker};
 use super::{part::part, subscription::Subscription};
 use crate::{Batch, Event, Scope};
 
-/// Watchers of one scope, in the order of their registration (which keeps a simulated cluster repeatable).
+/// The watchers of one scope, in registration order, which keeps simulations deterministic.
 type Subscriptions = BTreeMap<u64, Arc<Subscription>>;
 
-/// All watchers, found by what they watch.
+/// All watchers, by scope.
 #[derive(Debug, Default)]
 pub(super) struct Topics(BTreeMap<Arc<str>, Prefix>);
 
-/// Watchers below one prefix.
+/// The watchers of one prefix.
 #[derive(Debug, Default)]
 struct Prefix {
     plain: Subscriptions,
@@ -21,7 +21,8 @@ struct Prefix {
     indexed: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Subscriptions>>,
 }
 
-/// The subscriptions of each hit topic, with the places of its events in the batch; keyed by a subscription, which is of one topic.
+/// For each matched topic, its subscriptions and the positions of its events in the batch. Keyed by the ID of one
+/// subscription, which identifies the topic.
 type Hits<'a> = BTreeMap<u64, (&'a Subscriptions, Vec<usize>)>;
 
 impl Topics {
@@ -54,7 +55,7 @@ impl Topics {
         })
     }
 
-    /// Hands a batch to everybody it concerns; returns whom to wake.
+    /// Delivers a batch to all matching watchers, and returns the wakers to call.
     pub(super) fn dispatch(&self, batch: &Batch) -> Vec<Waker> {
         let mut hits = Hits::new();
         for (place, event) in batch.iter().enumerate() {
@@ -98,7 +99,7 @@ impl Prefix {
     }
 }
 
-/// An event hits a topic once, though its old and its new record may both carry the pair.
+/// Records a match once per event, even if both the old and the new record have the index pair.
 fn note<'a>(place: usize, subscriptions: &'a Subscriptions, hits: &mut Hits<'a>) {
     let Some(id) = subscriptions.keys().next() else { return };
     let (_, places) = hits.entry(*id).or_insert_with(|| (subscriptions, Vec::new()));
@@ -107,7 +108,7 @@ fn note<'a>(place: usize, subscriptions: &'a Subscriptions, hits: &mut Hits<'a>)
     }
 }
 
-/// What a scope's prefix may be for a watch that sees this key: empty, up to each `/`, and the whole.
+/// Returns the scope prefixes that match a key: the empty one, each one that ends in `/`, and the whole key.
 fn prefixes(key: &str) -> impl Iterator<Item = &str> {
     let inner = key.match_indices('/').map(|(at, _)| &key[..=at]);
     [""].into_iter().chain(inner).chain(Some(key).filter(|key| !key.is_empty() && !key.ends_with('/')))

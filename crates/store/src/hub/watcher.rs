@@ -1,4 +1,4 @@
-//! The stream that a watch is. Main type: [`Watcher`].
+//! The stream behind a watch.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use super::subscription::{Buffered, Subscription};
 use super::{Hub, Inner};
 use crate::{Batch, WatchError};
 
-/// Yields the batches of one subscription; gives the subscription back when dropped. It is pending only where it has yielded all that was
-/// published, however much of the window it has to look through first: bookmarks rely on that.
+/// Yields the batches of one subscription, and unregisters it when dropped. It returns `Pending` only after yielding
+/// everything published, however much of the window it must scan. Bookmarks rely on that.
 #[derive(Debug)]
 pub(super) struct Watcher {
     hub: Hub,

@@ -1,4 +1,4 @@
-//! Random commands against a naive model: equal state, exact events, and snapshots that lose nothing.
+//! Runs random commands against a naive model, checking the state, the events and snapshot round trips.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use crate::suite::{command, put_indexed};
 use crate::{Batch, Command, Entry, Guard, Op, Outcome, Record, Restore, Revision, State};
 
-/// What the store is, said as plainly as possible.
+/// The simplest possible implementation of the store.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Model {
     records: BTreeMap<String, (String, String)>,
@@ -47,7 +47,7 @@ fn commands() -> impl Strategy<Value = Vec<Command>> {
 }
 
 impl Model {
-    /// Whether the command is applied; leaves the model alone otherwise.
+    /// Applies a command and returns whether it was accepted. A rejected command changes nothing.
     fn apply(&mut self, command: &Command) -> bool {
         let mut next = self.clone();
         let holds = command.guards.iter().all(|guard| match guard {
@@ -93,11 +93,11 @@ impl Model {
     }
 }
 
-/// A reader that lists once and then follows the events.
+/// Applies events to a copy, as a client that lists and then watches does.
 fn follow(shadow: &mut BTreeMap<Arc<str>, Arc<Record>>, batch: &Batch) {
     for event in batch.iter() {
         let key = event.subject().key.clone();
-        assert_eq!(shadow.get(&key), event.old.as_ref(), "an event's old record is what was there");
+        assert_eq!(shadow.get(&key), event.old.as_ref(), "an event's old record is the previous value");
         assert_ne!(event.old, event.new);
         match &event.new {
             Some(new) => shadow.insert(key, new.clone()),
@@ -125,7 +125,7 @@ fn restored(state: &State) -> State {
 
 proptest! {
     #[test]
-    fn equals_a_naive_model(commands in commands(), cut in 0..60_usize) {
+    fn matches_naive_model(commands in commands(), cut in 0..60_usize) {
         let (mut state, mut model, mut shadow) = (State::default(), Model::default(), BTreeMap::new());
         let mut answers: BTreeMap<u128, Outcome> = BTreeMap::new();
         let mut twin = State::default();

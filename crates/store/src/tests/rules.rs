@@ -1,4 +1,4 @@
-//! Every guard, operation and refusal, as a table.
+//! Table-driven tests of every precondition, operation and rejection.
 
 use std::sync::Arc;
 
@@ -25,7 +25,8 @@ fn flag(value: &str) -> Op {
     Op::SetFlag("feature_level".into(), value.into())
 }
 
-/// Revision 2: `/a/x` made in 1, `/a/y` in 2 with an index, claim `ip` of `one`, counter 3, flag 5.
+/// Builds a state at revision 2: `/a/x` created at 1, `/a/y` created at 2 with an index, claim `ip` held by `one`,
+/// counter 3 and flag 5.
 fn before() -> State {
     let mut state = State::default();
     apply(&mut state, &command(1, vec![], vec![put("/a/x", "1")]));
@@ -35,7 +36,7 @@ fn before() -> State {
 }
 
 #[test]
-fn each_guard_holds_or_refuses() {
+fn each_precondition_passes_or_rejects() {
     let key = Arc::from;
     let rows = [
         (Guard::Unchanged(key("/a/x"), Revision(1)), true),
@@ -64,7 +65,7 @@ fn each_guard_holds_or_refuses() {
 }
 
 #[test]
-fn operations_make_a_revision_only_where_they_change_something() {
+fn only_changes_create_a_revision() {
     let release = |owner: &str| Op::Release { name: "ip".into(), owner: owner.into() };
     let rows = [
         (vec![], 2, 0),
@@ -94,7 +95,7 @@ fn operations_make_a_revision_only_where_they_change_something() {
 }
 
 #[test]
-fn a_refusal_names_its_reason_and_leaves_nothing() {
+fn rejection_names_reason_and_changes_nothing() {
     let held = Refusal::Claimed { name: "ip".into(), holder: "one".into() };
     let bounds = Refusal::Ceiling { name: "n".into(), value: 3 };
     let rows = [
@@ -113,7 +114,7 @@ fn a_refusal_names_its_reason_and_leaves_nothing() {
 }
 
 #[test]
-fn a_recreated_record_is_new_and_one_event() {
+fn recreated_record_is_new_and_yields_one_event() {
     let mut state = before();
     let ops = vec![Op::Delete("/a/x".into()), put("/a/x", "2")];
     let applied = apply(&mut state, &command(9, vec![], ops));
@@ -122,7 +123,7 @@ fn a_recreated_record_is_new_and_one_event() {
 }
 
 #[test]
-fn a_jump_compacts_everything_before() {
+fn jump_compacts_earlier_history() {
     let mut state = before();
     state.jump(RECOVERY_JUMP, Incarnation(4));
     let revision = Revision(RECOVERY_JUMP + 2);
@@ -151,7 +152,7 @@ fn views_page_through_ranges_and_indexes() {
 }
 
 #[test]
-fn a_command_tells_by_how_much_it_makes_the_state_larger() {
+fn growth_predicts_size_change() {
     let view = before().view();
     let removed = -(view.get("/a/x").unwrap().weight() as i64);
     let rows = [

@@ -1,4 +1,4 @@
-//! Wire forms: stored samples stay readable and are still what is written; garbage is refused.
+//! Tests that the stored samples are still read and written identically, and that garbage is rejected.
 
 use std::{env, fs, path::PathBuf};
 
@@ -8,7 +8,7 @@ use crate::suite::{command, put, put_indexed};
 use crate::wire::{CHUNK_LIMIT_BYTES, decode_command, decode_outcome, encode_command, encode_outcome};
 use crate::{Command, Entry, Guard, Op, Outcome, Refusal, Restore, RestoreError, Revision, State};
 
-/// Set to write the samples anew, which only a new version may need.
+/// Set this variable to regenerate the samples, which only a new version should need.
 const WRITE_SAMPLES: &str = "MESH_WRITE_SAMPLES";
 
 fn every_command() -> Command {
@@ -57,14 +57,14 @@ fn small_state() -> State {
     state
 }
 
-/// The stored sample, which is also what is written today.
+/// Checks that `written` equals the stored sample, and returns the sample.
 fn check_sample(name: &str, written: &[u8]) -> Vec<u8> {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/samples").join(name);
     if env::var_os(WRITE_SAMPLES).is_some() {
         fs::write(&path, written).unwrap();
     }
     let stored = fs::read(&path).unwrap();
-    assert_eq!(written, stored, "{name} is written otherwise than stored: it needs a new version");
+    assert_eq!(written, stored, "{name} no longer encodes as stored: the format needs a new version");
     stored
 }
 
@@ -88,7 +88,7 @@ fn restores_the_stored_snapshot() {
 }
 
 #[test]
-fn refuses_a_snapshot_with_a_part_missing() {
+fn rejects_snapshot_with_missing_chunk() {
     let chunks: Vec<_> = small_state().snapshot().chunks().map(Result::unwrap).collect();
     for missing in 0..chunks.len() {
         let mut restore = Restore::default();
@@ -100,7 +100,7 @@ fn refuses_a_snapshot_with_a_part_missing() {
 }
 
 #[test]
-fn chunks_of_a_large_state_are_bounded() {
+fn chunks_of_large_state_are_bounded() {
     let mut state = State::default();
     let text = "x".repeat(10_000);
     for n in 1..=300 {
@@ -110,13 +110,13 @@ fn chunks_of_a_large_state_are_bounded() {
     }
     let sizes: Vec<_> = state.snapshot().chunks().map(|chunk| chunk.unwrap().len()).collect();
     assert!(sizes.len() > 10 && sizes.iter().all(|size| *size < CHUNK_LIMIT_BYTES / 40), "{sizes:?}");
-    // Twice the records would say that the window repeats what the state has.
+    // Twice the records' size would mean that the window duplicates the state.
     assert!(sizes.iter().sum::<usize>() < 310 * text.len());
 }
 
 proptest! {
     #[test]
-    fn garbage_is_refused_and_never_panics(mut bytes: Vec<u8>, place: usize, value: u8) {
+    fn rejects_garbage_without_panic(mut bytes: Vec<u8>, place: usize, value: u8) {
         let _ = (decode_command(&bytes), decode_outcome(&bytes), Restore::default().push(&bytes).is_ok());
         bytes.insert(0, 1);
         let _ = (decode_command(&bytes), decode_outcome(&bytes), Restore::default().push(&bytes).is_ok());

@@ -1,4 +1,4 @@
-//! A host's promises: no key lost, failures retried, panics contained.
+//! Tests that a host loses no key, retries failures and contains panics.
 
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
@@ -19,16 +19,16 @@ impl Work for Probe {
         Box::pin(async move {
             self.ran.send(key).await?;
             match key {
-                "panic" => panic!("as asked"),
+                "panic" => panic!("deliberate panic"),
                 "hang" => std::future::pending().await,
-                "fail" if self.fail_first.fetch_sub(1, SeqCst) > 0 => Err("as asked".into()),
+                "fail" if self.fail_first.fetch_sub(1, SeqCst) > 0 => Err("deliberate failure".into()),
                 _ => Ok(Next::Done),
             }
         })
     }
 }
 
-/// Refreshes the keys and returns the first runs, with the host's observation.
+/// Refreshes the keys and returns the first runs, the number of builds and the host's observation.
 fn observe(keys: &[&'static str], expected_runs: usize) -> (Vec<&'static str>, usize, Observation) {
     let runtime = Arc::new(tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap());
     let system = ActorSystem::open(&runtime).unwrap();
@@ -46,7 +46,7 @@ fn observe(keys: &[&'static str], expected_runs: usize) -> (Vec<&'static str>, u
         for _ in 0..expected_runs {
             runs.push(tokio::time::timeout(Duration::from_secs(10), ran.recv()).await.unwrap().unwrap());
         }
-        // The last run's end is seen by asking until it is counted.
+        // Poll until the last run has been counted.
         let observation = loop {
             let observation = handle.observe().await.unwrap();
             if observation.runs + observation.errors + observation.rebuilt >= expected_runs as u64 {
@@ -61,31 +61,31 @@ fn observe(keys: &[&'static str], expected_runs: usize) -> (Vec<&'static str>, u
 }
 
 #[test]
-fn every_key_runs_although_the_mailbox_holds_one_wake_up() {
+fn every_key_runs_despite_mailbox_of_one() {
     let (mut runs, builds, seen) = observe(&["a", "b", "c"], 3);
     runs.sort_unstable();
     assert_eq!((runs.as_slice(), builds, seen.runs), (["a", "b", "c"].as_slice(), 1, 3));
 }
 
 #[test]
-fn a_failed_key_is_tried_again() {
+fn failed_key_is_retried() {
     let (runs, builds, seen) = observe(&["fail"], 2);
     assert_eq!((runs.len(), builds, seen.errors, seen.runs), (2, 1, 1, 1));
 }
 
 #[test]
-fn a_panic_builds_the_work_anew_and_three_set_the_key_aside() {
+fn panic_rebuilds_work_and_third_quarantines_key() {
     let (_, builds, seen) = observe(&["panic"], 3);
     assert_eq!((builds, seen.rebuilt, seen.aside), (3, 3, vec!["\"panic\"".to_owned()]));
 }
 
 #[test]
-fn a_run_without_progress_is_ended() {
+fn run_past_deadline_is_aborted() {
     let (_, _, seen) = observe(&["hang"], 1);
     assert_eq!(seen.last_error.as_deref(), Some("no progress within its deadline"));
 }
 
-/// Tells of each run, which lasts until what it tells is dropped.
+/// Reports each run, which lasts until the reported sender is dropped.
 struct Pair(mpsc::Sender<(u8, oneshot::Sender<()>)>);
 
 impl Work for Pair {
@@ -106,7 +106,7 @@ impl Work for Pair {
 }
 
 #[test]
-fn keys_run_side_by_side_and_none_beside_itself() {
+fn keys_run_concurrently_but_not_with_themselves() {
     let runtime = Arc::new(tokio::runtime::Runtime::new().unwrap());
     let system = ActorSystem::open(&runtime).unwrap();
     let (sender, mut begun) = mpsc::channel(16);
@@ -121,14 +121,14 @@ fn keys_run_side_by_side_and_none_beside_itself() {
     let first = next(1);
     [1, 2, 3].into_iter().for_each(|key| handle.refresh(key));
     let second = next(2);
-    assert_eq!(runtime.block_on(handle.observe()).unwrap().waiting, 1, "the third has no worker");
+    assert_eq!(runtime.block_on(handle.observe()).unwrap().waiting, 1, "the third key waits for a worker");
     drop(second);
     let _third = next(3);
     drop(first);
     next(1);
 }
 
-/// Says that it runs, and then keeps its thread until it is told to go on.
+/// Reports that it is running, then blocks its thread until it is released.
 struct Hog(runtime::Handle, mpsc::Sender<()>, Mutex<std::sync::mpsc::Receiver<()>>);
 
 impl Work for Hog {
@@ -148,7 +148,7 @@ impl Work for Hog {
 }
 
 #[test]
-fn work_in_a_runtime_of_its_own_holds_up_no_other() {
+fn work_on_own_runtime_blocks_no_other() {
     let one_thread = || Arc::new(runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap());
     let (shared, apart) = (one_thread(), one_thread());
     let system = ActorSystem::open(&shared).unwrap();

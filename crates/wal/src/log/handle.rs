@@ -1,7 +1,7 @@
-//! The log in use: changes are sealed into memory at once, and written and synced in groups.
+//! An open log. Changes are encrypted into memory immediately, then written and synced in groups.
 //!
-//! Main type: [`Log`]. Two locks: `inner` is held for memory only, `writer` while the disk works, so that readers
-//! and appenders never wait for a sync. Order: `writer` before `inner`.
+//! There are two locks, so that readers and appenders never wait for a sync: `inner` guards memory only, and `writer`
+//! is held during disk I/O. Lock order: `writer`, then `inner`.
 
 use std::{collections::VecDeque, ops::Range, sync::Arc, sync::OnceLock, time::Duration, time::Instant};
 
@@ -19,10 +19,10 @@ use crate::disk::{Disk, DiskError};
 use crate::keys::{KeyRing, Salts};
 use crate::names;
 
-/// Told how long each sync of a file of the log took, from the thread that syncs.
+/// Called on the syncing thread with the duration of each file sync.
 type Observer = Box<dyn Fn(Duration) + Send + Sync>;
 
-/// A log in one directory. Shared between threads; see [`super`].
+/// A log in one directory, shared between threads. See [`super`].
 pub struct Log {
     pub(super) disk: Arc<dyn Disk>,
     config: Config,
@@ -37,10 +37,10 @@ impl std::fmt::Debug for Log {
     }
 }
 
-/// What only the one that writes needs.
+/// State that only the syncing thread needs.
 #[derive(Debug)]
 struct Writer {
-    /// Counts the marks written.
+    /// Number of durable marks written.
     generation: u64,
     witness_ready: bool,
     reserve: Reserve,
@@ -63,10 +63,10 @@ impl Drop for SnapshotSpace<'_> {
 }
 
 impl Log {
-    /// Opens the log in this directory, or begins one where there is none.
+    /// Opens the log in this directory, or creates an empty one.
     ///
     /// # Errors
-    /// [`OpenError`]; nothing was changed then.
+    /// See [`OpenError`]. Nothing was changed.
     pub fn open(
         disk: Arc<dyn Disk>,
         keys: KeyRing,
@@ -83,26 +83,27 @@ impl Log {
         Ok((Arc::new(Self { disk, config, writer, inner, observer }), report))
     }
 
-    /// Names who is told how long syncs take; only the first counts.
+    /// Registers an observer of sync durations. Only the first call has an effect.
     pub fn observe_syncs(&self, observer: impl Fn(Duration) + Send + Sync + 'static) {
         let _ = self.observer.set(Box::new(observer));
     }
 
-    /// Adds records that follow the last one; an empty log may start anywhere past what was purged. All or none.
-    /// They are readable on return and durable once [`Self::durable`] reaches the returned position.
+    /// Appends all of `records` or none. They must follow the last record; an empty log may start at any index after
+    /// the purged ones. They are readable on return, and durable once [`Self::durable`] reaches the returned position.
     ///
     /// # Errors
-    /// [`AppendError`]; nothing was added then.
+    /// See [`AppendError`]. Nothing was appended.
     pub fn append(&self, records: Vec<Record>) -> Result<Position, AppendError> {
         let mut inner = self.inner.lock();
         inner.append(records, self.config)?;
         Ok(inner.advance())
     }
 
-    /// Drops all records after `last`, or all. Durable and ordered like a record.
+    /// Drops all records after `last`, or all records if it is `None`. The truncation is ordered and synced like a
+    /// record.
     ///
     /// # Errors
-    /// [`AppendError`]; nothing was dropped then.
+    /// See [`AppendError`]. Nothing was dropped.
     pub fn truncate_after(&self, last: Option<u64>) -> Result<Position, AppendError> {
         let mut inner = self.inner.lock();
         let from = last.map_or(0, |last| last.saturating_add(1));
@@ -114,12 +115,12 @@ impl Log {
         Ok(inner.advance())
     }
 
-    /// Drops all records up to `index`, and remembers `mark` with it (the id of that record, say). Where `index` is
-    /// past the last record, the log goes on after `index`. Files go at the next sync. An index already purged
-    /// changes nothing.
+    /// Drops all records up to `index`, and stores `mark`, such as that record's ID. If `index` is beyond the last
+    /// record, the log continues after it. Files are deleted at the next sync. Purging an already purged index does
+    /// nothing.
     ///
     /// # Errors
-    /// [`AppendError`]; nothing was dropped then.
+    /// See [`AppendError`]. Nothing was dropped.
     pub fn purge_to(&self, index: u64, mark: Bytes) -> Result<Position, AppendError> {
         let mut inner = self.inner.lock();
         if inner.state.meta.purged.as_ref().is_some_and(|(purged, _)| *purged >= index) {
@@ -130,10 +131,10 @@ impl Log {
         Ok(inner.advance())
     }
 
-    /// Sets the vote. Counts only once durable: sync, or wait for the position, before answering anybody.
+    /// Sets the vote. Wait until it is durable before responding to any peer.
     ///
     /// # Errors
-    /// [`AppendError`]; the vote is as before then.
+    /// See [`AppendError`]. The vote is unchanged.
     pub fn set_vote(&self, vote: Bytes) -> Result<Position, AppendError> {
         let mut inner = self.inner.lock();
         inner.note(self.config, kind::VOTE, 0, &vote)?;
@@ -141,10 +142,10 @@ impl Log {
         Ok(inner.advance())
     }
 
-    /// Sets the committed mark; nobody need wait for it, it goes with the next sync.
+    /// Sets the committed mark. It is written with the next sync, and callers need not wait for it.
     ///
     /// # Errors
-    /// [`AppendError`]; the mark is as before then.
+    /// See [`AppendError`]. The mark is unchanged.
     pub fn set_committed(&self, committed: Bytes) -> Result<Position, AppendError> {
         let mut inner = self.inner.lock();
         inner.note(self.config, kind::COMMITTED, 0, &committed)?;
@@ -152,53 +153,54 @@ impl Log {
         Ok(inner.advance())
     }
 
-    /// The vote last set.
+    /// Returns the latest vote.
     #[must_use]
     pub fn vote(&self) -> Option<Bytes> {
         self.inner.lock().state.meta.vote.clone()
     }
 
-    /// The committed mark last set.
+    /// Returns the latest committed mark.
     #[must_use]
     pub fn committed(&self) -> Option<Bytes> {
         self.inner.lock().state.meta.committed.clone()
     }
 
-    /// The last purged index and its mark.
+    /// Returns the last purged index and its mark.
     #[must_use]
     pub fn purged(&self) -> Option<(u64, Bytes)> {
         self.inner.lock().state.meta.purged.clone()
     }
 
-    /// Indexes of the records there are; empty at the index that comes next.
+    /// Returns the index range of the records. If there are none, the empty range starts at the next index.
     #[must_use]
     pub fn range(&self) -> Range<u64> {
         let inner = self.inner.lock();
         inner.state.first()..inner.state.next()
     }
 
-    /// What is durable.
+    /// Returns the position up to which changes are durable.
     #[must_use]
     pub fn durable(&self) -> Position {
         self.inner.lock().durable
     }
 
-    /// Whether every change is durable.
+    /// Returns whether every change is durable.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         let inner = self.inner.lock();
         inner.durable == inner.position
     }
 
-    /// Whether the disk has no room, or the log lives on what it has set aside: refuse new work until this is false
-    /// again. Each [`Log::sync`] looks anew.
+    /// Returns whether the disk is full or the log is using its reserve. Callers should reject new work until it is
+    /// false. Each [`Log::sync`] checks again.
     #[must_use]
     pub fn is_full(&self) -> bool {
         let inner = self.inner.lock();
         inner.full || inner.room != Room::Whole
     }
 
-    /// Whether what is left is needed for votes and the like: take no records that others hold too.
+    /// Returns whether the remaining space is needed for votes and other metadata. Callers should then reject even
+    /// replicated records.
     #[must_use]
     pub fn is_exhausted(&self) -> bool {
         let inner = self.inner.lock();
@@ -227,18 +229,18 @@ impl Log {
         SnapshotSpace(self)
     }
 
-    /// Index of the first of the newest records that are at most so many and so many bytes together. Takes time in
-    /// proportion to their number (about 1 ns each).
+    /// Returns the first index of the longest suffix with at most `records` records and `bytes` bytes. Takes about 1 ns
+    /// per record.
     #[must_use]
     pub fn start_of_newest(&self, records: u64, bytes: u64) -> u64 {
         self.inner.lock().state.start_of_newest(records, bytes)
     }
 
-    /// Writes and syncs all that waits; returns what is durable now. Call it from one thread at a time, else the
-    /// later caller waits for the first. Notices room that was made.
+    /// Writes and syncs all pending changes, and returns the durable position. Concurrent calls are serialized. Also
+    /// detects freed disk space.
     ///
     /// # Errors
-    /// [`SyncError`]
+    /// See [`SyncError`].
     pub fn sync(&self) -> Result<Position, SyncError> {
         let mut writer = self.writer.lock();
         let synced = self.sync_waiting(&mut writer);
@@ -274,7 +276,7 @@ impl Log {
         }
     }
 
-    /// Writes the chunks in order; a segment is durable before the next one's file appears. Safe to repeat.
+    /// Writes the chunks in order. A segment is durable before the next one's file appears. Safe to repeat.
     fn write(&self, chunks: &VecDeque<Chunk>) -> Result<(), DiskError> {
         for (at, chunk) in chunks.iter().enumerate() {
             let file = names::segment(chunk.segment);
@@ -314,14 +316,14 @@ impl Log {
         }
         for number in dead {
             if self.drop_segment(*number).is_err() {
-                break; // the next sync tries again
+                break; // The next sync retries.
             }
             writer.attempted = None;
         }
         Ok(position)
     }
 
-    /// Each removal is durable before the next, so that never a middle one is missing.
+    /// Deletes a segment durably before the next one, so that a crash never leaves a gap.
     fn drop_segment(&self, number: u64) -> Result<(), DiskError> {
         names::remove_if_there(self.disk.as_ref(), &names::segment(number))?;
         self.disk.sync_directory()?;
@@ -341,7 +343,7 @@ fn room(reserve: &Reserve) -> Room {
 }
 
 impl Writer {
-    /// Writes down what is durable. A failure costs only this help in telling rot from a torn tail.
+    /// Writes the durable mark. A failure only weakens the distinction between corruption and a torn tail.
     fn mark(&mut self, disk: &dyn Disk, mark: Mark) {
         self.witness_ready = self.witness_ready || witness::prepare(disk).is_ok();
         if self.witness_ready {
@@ -351,7 +353,7 @@ impl Writer {
     }
 }
 
-/// Makes a file appear whole or not at all, and durable.
+/// Creates a file atomically and durably.
 fn create_whole(disk: &dyn Disk, file: &str, bytes: &[u8]) -> Result<(), DiskError> {
     let temporary = names::temporary(file);
     names::remove_if_there(disk, &temporary)?;

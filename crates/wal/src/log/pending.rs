@@ -1,6 +1,4 @@
-//! What waits to be written: frames sealed into memory, in the order of the changes.
-//!
-//! Main type: [`Inner`], all of a log that is in memory. No disk here.
+//! The in-memory part of a log, including the encrypted frames that wait to be written, in order. Performs no disk I/O.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,17 +12,17 @@ use crate::disk::DiskError;
 use crate::envelope::{FRAME_OVERHEAD, FileHeader, FileKey, FileKind, MAX_PAYLOAD, Place};
 use crate::keys::{KeyRing, Salts};
 
-/// A written buffer up to this many bytes is used again; a larger one goes back to the allocator.
+/// Maximum size of a write buffer that is reused. Larger ones are freed.
 const KEPT_BUFFER: usize = 1 << 20;
 
-/// How much of what is set aside for a full disk is there.
+/// How much of the log's disk reserve is left.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Room {
     #[default]
     Whole,
-    /// A part is lent.
+    /// Part of it is in use.
     Short,
-    /// More than half is lent.
+    /// More than half is in use.
     Low,
 }
 
@@ -33,20 +31,20 @@ pub(super) struct Inner {
     keys: KeyRing,
     salts: Salts,
     pub(super) file_keys: BTreeMap<u64, Arc<FileKey>>,
-    /// The newest segment, with what waits to be written.
+    /// The end of the newest segment, including unwritten frames.
     pub(super) end: End,
-    /// Whether `end` may be appended to: this process made it.
+    /// Whether the newest segment may be appended to, which requires that this process created it.
     ours: bool,
     /// Durable bytes of the newest segment.
     synced: u64,
-    /// Written bytes: segment and offset.
+    /// The segment and offset up to which data is written.
     written: (u64, u64),
     pub(super) chunks: VecDeque<Chunk>,
     waiting: usize,
     spare: Vec<u8>,
     pub(super) position: Position,
     pub(super) durable: Position,
-    /// The last sync found no room.
+    /// Whether the last sync failed because the disk is full.
     pub(super) full: bool,
     pub(super) room: Room,
     /// The space that the next snapshot needs, in bytes.
@@ -61,7 +59,7 @@ impl std::fmt::Debug for Inner {
     }
 }
 
-/// Sealed bytes that wait to be written to one place.
+/// Encrypted bytes to write at one offset of a segment.
 #[derive(Debug)]
 pub(super) struct Chunk {
     pub(super) segment: u64,
@@ -70,7 +68,7 @@ pub(super) struct Chunk {
 }
 
 impl Inner {
-    /// What recovery found, with nothing waiting.
+    /// Creates the state from a recovered log, with no pending changes.
     pub(super) fn new(found: Found, keys: KeyRing, salts: Salts) -> Self {
         let end = found.end;
         Self {
@@ -94,7 +92,7 @@ impl Inner {
         }
     }
 
-    /// Adds records, all or none.
+    /// Appends all of `records` or none.
     pub(super) fn append(&mut self, records: Vec<Record>, config: Config) -> Result<(), AppendError> {
         check_batch(&self.state, &records)?;
         self.admit(config.pending_bytes)?;
@@ -121,7 +119,7 @@ impl Inner {
         }
     }
 
-    /// Adds a frame that is no record.
+    /// Appends a metadata frame.
     pub(super) fn note(&mut self, config: Config, kind: u8, index: u64, payload: &[u8]) -> Result<(), AppendError> {
         let bytes = payload.len();
         if bytes > MAX_MARK {
@@ -166,13 +164,13 @@ impl Inner {
         Ok(())
     }
 
-    /// Seals one frame onto the newest segment's waiting bytes.
+    /// Encrypts one frame and appends it to the newest segment's pending bytes.
     pub(super) fn seal(&mut self, kind: u8, index: u64, payload: &[u8]) -> Location {
         let End { number: segment, offset, frames } = self.end;
         if self.chunks.back().is_none_or(|chunk| chunk.segment != segment) {
             self.chunks.push_back(Chunk { segment, offset, bytes: std::mem::take(&mut self.spare) });
         }
-        let chunk = self.chunks.back_mut().expect("there is one now");
+        let chunk = self.chunks.back_mut().expect("a chunk was just added");
         let place = Place { kind, sequence: frames, index, synced: self.synced, offset };
         self.file_keys[&segment].seal(place, payload, &mut chunk.bytes);
         let size = payload.len() + FRAME_OVERHEAD;
@@ -211,7 +209,7 @@ impl Inner {
         }
     }
 
-    /// What could not be written waits again, before all that came since.
+    /// Requeues chunks that could not be written, ahead of any newer ones.
     pub(super) fn set_back(&mut self, mut chunks: VecDeque<Chunk>, error: &DiskError) -> SyncError {
         chunks.append(&mut self.chunks);
         self.chunks = chunks;
@@ -225,7 +223,7 @@ impl Inner {
     }
 }
 
-/// The error and its sources in one line: it is told again to every later caller.
+/// Formats an error with its source on one line, to be returned to every later caller.
 fn describe(error: &DiskError) -> String {
     match std::error::Error::source(error) {
         Some(source) => format!("{error}: {source}"),

@@ -1,4 +1,4 @@
-//! Reading records: from memory where they are new, else from their segment, checked again. Main function: [`Log::read`].
+//! Reads records from the cache, or from their segment with verification.
 
 use std::{ops::Range, sync::Arc};
 
@@ -11,15 +11,15 @@ use crate::damage::Damage;
 use crate::envelope::{FRAME_OVERHEAD, FileKey};
 use crate::names;
 
-/// Records that one [`Log::read`] returns at most, whatever their size. Bounds the work under the lock.
+/// Maximum records per [`Log::read`], regardless of size. Bounds the work under the lock.
 const MAX_READ: usize = 4096;
 
 impl Log {
-    /// Records of the range in order, from its start: as many as there are and fit `max_bytes`, at least one if it
-    /// is there, at most 4,096. Ends early at the log's end.
+    /// Reads records in order from the start of `range`, up to `max_bytes`, 4,096 records or the end of the log.
+    /// Returns at least one record if it exists.
     ///
     /// # Errors
-    /// [`ReadError`]
+    /// See [`ReadError`].
     pub fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Record>, ReadError> {
         self.plan(range, max_bytes)?.into_iter().map(|wanted| self.fetch(wanted)).collect()
     }
@@ -65,7 +65,7 @@ impl Log {
             Ok((frame, payload)) if frame.kind == kind::APPEND && frame.index == index => {
                 Ok(Record { index, payload: Bytes::copy_from_slice(payload) })
             }
-            _ => Err(damage("the record no longer passes its checks").into()),
+            _ => Err(damage("the record fails verification").into()),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Opening a log: replays the segments, tells a torn tail from damage (rules in [`super`]), and makes what is kept
-//! durable before anybody relies on it.
+//! Opens a log: replays the segments, distinguishes a torn tail from corruption (see [`super`]), and makes the
+//! surviving data durable before it is used.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,26 +18,26 @@ use crate::envelope::{
 use crate::keys::KeyRing;
 use crate::names::{self, Name};
 
-/// Largest checkpoint: three marks and some numbers.
+/// Maximum size of a checkpoint: three marks and a few integers.
 const MAX_CHECKPOINT: usize = 3 * super::MAX_MARK + 128;
 
-/// What was found at open.
+/// A report on opening a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// Segments read.
+    /// Number of segments read.
     pub segments: usize,
-    /// The torn tail that was cut, if any: worth a log line, not an alarm.
+    /// The discarded torn tail, if any. This is normal after a crash.
     pub tail: Option<CutTail>,
 }
 
-/// Bytes that were being written when the power went, and were never acknowledged as far as can be known.
+/// Bytes that were being written during a crash and, as far as can be known, were never acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CutTail {
-    /// The file.
+    /// The affected file.
     pub file: String,
-    /// Where the cut is.
+    /// Offset at which the tail starts.
     pub offset: u64,
-    /// Bytes ignored.
+    /// Number of bytes discarded.
     pub bytes: u64,
 }
 
@@ -58,7 +58,7 @@ pub(super) struct Found {
     pub(super) report: Recovery,
 }
 
-/// What opens a segment.
+/// A segment's key and checkpoint.
 struct Head {
     number: u64,
     file: String,
@@ -66,7 +66,7 @@ struct Head {
     checkpoint: Checkpoint,
 }
 
-/// Reads the whole log. Changes nothing before all of it is judged sound.
+/// Reads the whole log. Changes nothing until all of it is verified.
 pub(super) fn run(disk: &dyn Disk, keys: &KeyRing, cache_bytes: usize) -> Result<Found, OpenError> {
     let (numbers, temporaries) = survey(disk)?;
     let (generation, mark) = witness::read(disk)?;
@@ -91,7 +91,7 @@ pub(super) fn run(disk: &dyn Disk, keys: &KeyRing, cache_bytes: usize) -> Result
     Ok(found)
 }
 
-/// Segment numbers in order, and the log's left-over temporary files.
+/// Lists the segment numbers in order, and the log's leftover temporary files.
 fn survey(disk: &dyn Disk) -> Result<(Vec<u64>, Vec<String>), OpenError> {
     let (mut numbers, mut temporaries) = (Vec::new(), Vec::new());
     for file in disk.list()? {
@@ -106,7 +106,7 @@ fn survey(disk: &dyn Disk) -> Result<(Vec<u64>, Vec<String>), OpenError> {
     Ok((numbers, temporaries))
 }
 
-/// No segment may be missing in the middle, nor one that the durable mark names.
+/// Checks that no segment is missing in the middle, and that the one named by the durable mark exists.
 fn check_presence(numbers: &[u64], mark: Mark) -> Result<(), OpenError> {
     let hole = numbers.windows(2).find(|pair| pair[0] + 1 != pair[1]).map(|pair| pair[0] + 1);
     let lost = (mark.segment > numbers.last().copied().unwrap_or(0)).then_some(mark.segment);
@@ -134,7 +134,7 @@ impl Head {
 }
 
 impl Found {
-    /// Replays one segment and judges where it ends.
+    /// Replays one segment and checks where it ends.
     fn replay(
         &mut self,
         disk: &dyn Disk,
@@ -153,14 +153,14 @@ impl Found {
             Some(next)
                 if (end.offset, end.frames) != (next.checkpoint.previous_end, next.checkpoint.previous_frames) =>
             {
-                return refuse("a later file says that this was acknowledged, and it does not pass its checks");
+                return refuse("a later file shows that this was acknowledged, and it fails verification");
             }
             Some(_) => {}
             None if mark.segment == head.number && end.offset < mark.offset => {
-                return refuse("it was acknowledged as durable, and is lost or does not pass its checks");
+                return refuse("it was acknowledged as durable, and is lost or fails verification");
             }
             None if end.offset < length && proven_durable(&head.key, &mut bytes, end.offset) => {
-                return refuse("later records prove that this was acknowledged, and it does not pass its checks");
+                return refuse("later records prove that this was acknowledged, and it fails verification");
             }
             None if end.offset < length => {
                 let (file, offset) = (head.file.clone(), end.offset);
@@ -175,7 +175,7 @@ impl Found {
         Ok(())
     }
 
-    /// Applies sound frames up to `limit`; returns where the first that is not sound begins.
+    /// Applies valid frames up to `limit`, and returns where the first invalid one starts.
     fn scan(&mut self, head: &Head, bytes: &mut [u8], limit: u64) -> Result<End, OpenError> {
         let mut end = End { number: head.number, offset: FILE_HEADER as u64, frames: 0 };
         while end.offset < limit {
@@ -212,8 +212,8 @@ impl Found {
         true
     }
 
-    /// Makes what was kept durable: what a crashed process left may be in the page cache only, and pages whose sync
-    /// failed look clean there, so the bytes past the mark are written once more, the same at the same place.
+    /// Makes the recovered data durable. Data left by a crashed process may be only in the page cache, where pages
+    /// whose sync failed look clean. So the bytes after the mark are rewritten in place and synced.
     fn settle(&mut self, disk: &dyn Disk, mark: Mark) -> Result<(), DiskError> {
         if self.end.number == 0 {
             return Ok(());
@@ -230,7 +230,7 @@ impl Found {
     }
 }
 
-/// Whether a sound frame past the damage says that the file was durable beyond it.
+/// Returns whether a valid frame after the corruption shows that the file was durable beyond it.
 fn proven_durable(key: &FileKey, bytes: &mut [u8], damage: u64) -> bool {
     let mut at = damage as usize + 1;
     while let Some(skip) = bytes.get(at..).and_then(|rest| rest.windows(4).position(|four| four == FRAME_MAGIC)) {

@@ -1,13 +1,13 @@
-//! Disk space reserved for what must be written when the disk is full. Main type: [`Reserve`].
+//! Disk space reserved for what must be written when the disk is full.
 //!
 //! One file holds two shares. The log's share is for votes, a new leader's first entry, and entries that were accepted
-//! before the disk filled up. New work is rejected while any of it is in use, and it is restored as soon as there is
-//! space, which is also how freed space is noticed. The snapshot's share guarantees that the log can be compacted.
+//! before the disk filled up. New work is rejected while any of it is in use. It is restored as soon as there is space,
+//! which is also how freed space is detected. The snapshot's share guarantees that the log can be compacted.
 
 use crate::disk::{Disk, DiskError};
 use crate::names;
 
-/// Released beyond what is to be written: a new segment's header, and what the file system itself needs.
+/// Extra space released for a new segment's header and file system overhead.
 const MARGIN: u64 = 64 << 10;
 
 /// All sizes are in bytes.
@@ -15,9 +15,9 @@ const MARGIN: u64 = 64 << 10;
 pub(super) struct Reserve {
     /// The full size of the log's share.
     whole: u64,
-    /// The present size of the log's share.
+    /// The current size of the log's share.
     left: u64,
-    /// The present size of the snapshot's share.
+    /// The current size of the snapshot's share.
     snapshot: u64,
     /// While a snapshot is written into the released space: the two sizes from before.
     before_snapshot: Option<(u64, u64)>,

@@ -1,7 +1,7 @@
-//! The log as it is in memory: where each record is, the newest records themselves, and the metadata.
+//! The log's in-memory index: the location of each record, a cache of recent payloads, and the metadata.
 //!
-//! Main type: [`State`]. Pure: no disk, no lock, no cipher. Appending, replaying and recovery go through the same
-//! three changes, so that what a restart finds is what the running log had.
+//! It performs no I/O, locking or encryption. Appending, replay and recovery use the same three mutations, so a restart
+//! rebuilds exactly what the running log had.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::Record;
 
-/// Where a record is; ordered as written. Segment 0 says that its file was dropped, see [`State::assume`].
+/// The location of a record, ordered by write order. Segment 0 means that its file was deleted; see [`State::assume`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Location {
     pub(crate) segment: u64,
@@ -17,16 +17,16 @@ pub(crate) struct Location {
     pub(crate) length: u32,
 }
 
-/// What is kept besides the records; opaque to the log.
+/// The metadata stored besides the records. Opaque to the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Meta {
     pub(crate) vote: Option<Bytes>,
     pub(crate) committed: Option<Bytes>,
-    /// The last purged index and what the caller wants to know of it.
+    /// The last purged index and the caller's mark for it.
     pub(crate) purged: Option<(u64, Bytes)>,
 }
 
-/// See the module.
+/// The in-memory index of a log.
 #[derive(Debug, Default)]
 pub(crate) struct State {
     pub(crate) meta: Meta,
@@ -36,17 +36,17 @@ pub(crate) struct State {
     /// Payloads of the newest records, oldest first.
     cache: VecDeque<Bytes>,
     cached_bytes: usize,
-    /// Live records of each segment that exists.
+    /// Number of live records in each existing segment.
     live: BTreeMap<u64, u64>,
 }
 
 impl State {
-    /// Index of the first record, or of the next one where there is none.
+    /// Returns the index of the first record, or of the next one if there is none.
     pub(crate) fn first(&self) -> u64 {
         self.first
     }
 
-    /// One past the last record.
+    /// Returns the index after the last record.
     pub(crate) fn next(&self) -> u64 {
         self.first + self.locations.len() as u64
     }
@@ -55,12 +55,13 @@ impl State {
         self.locations.is_empty()
     }
 
-    /// Whether a record of this index may come next: an empty log may start anywhere past what was purged.
+    /// Returns whether a record with this index may be appended. An empty log may start at any index after the purged
+    /// ones.
     pub(crate) fn accepts(&self, index: u64) -> bool {
         if self.is_empty() { index >= self.first } else { index == self.next() }
     }
 
-    /// Starts a replay in which the records up to `next` were in segments since dropped.
+    /// Starts a replay in which the records before `next` were in segments that have been deleted.
     pub(crate) fn assume(&mut self, meta: Meta, first: u64, next: u64) {
         self.first = first;
         self.meta = meta;
@@ -68,7 +69,7 @@ impl State {
         self.locations = (first..next).map(|_| dropped).collect();
     }
 
-    /// The lowest live record whose segment is gone.
+    /// Returns the lowest live record whose segment is missing.
     pub(crate) fn missing(&self) -> Option<u64> {
         self.locations.front().filter(|location| location.segment == 0).map(|_| self.first)
     }
@@ -100,7 +101,7 @@ impl State {
         }
     }
 
-    /// Drops all records up to `index`; where there are none so far, the log goes on after `index`.
+    /// Drops all records up to `index`. If the log ends earlier, it continues after `index`.
     pub(crate) fn purge(&mut self, index: u64, mark: Bytes) {
         while self.first <= index
             && let Some(location) = self.locations.pop_front()
@@ -117,7 +118,7 @@ impl State {
         self.meta.purged = Some((index, mark));
     }
 
-    /// Lets go of the oldest payloads over `limit` bytes, of those that are on disk: before `written`.
+    /// Evicts the oldest cached payloads above `limit` bytes, but only those on disk, before `written`.
     pub(crate) fn evict(&mut self, limit: usize, written: (u64, u64)) {
         while self.cached_bytes > limit
             && let Some(location) = self.locations.get(self.locations.len() - self.cache.len())
@@ -128,7 +129,7 @@ impl State {
         }
     }
 
-    /// Index of the first of the newest records that are at most so many and so many bytes together. Walks them.
+    /// Returns the first index of the longest suffix with at most `records` records and `bytes` bytes, in linear time.
     pub(crate) fn start_of_newest(&self, records: u64, bytes: u64) -> u64 {
         let mut left = bytes;
         let fits = |location: &&Location| {
@@ -140,7 +141,7 @@ impl State {
         self.next() - self.locations.iter().rev().take(records).take_while(fits).count() as u64
     }
 
-    /// Where the record is, with its payload if that is in memory.
+    /// Returns a record's location, and its payload if that is cached.
     pub(crate) fn find(&self, index: u64) -> Option<(Location, Option<Bytes>)> {
         let at = usize::try_from(index.checked_sub(self.first)?).ok()?;
         let location = *self.locations.get(at)?;
@@ -148,7 +149,7 @@ impl State {
         Some((location, cached))
     }
 
-    /// Segments before `active` at the log's start in which no record lives.
+    /// Returns the leading segments before `active` that have no live records.
     pub(crate) fn dead_segments(&self, active: u64) -> Vec<u64> {
         self.live.iter().take_while(|(number, live)| **number < active && **live == 0).map(|(n, _)| *n).collect()
     }

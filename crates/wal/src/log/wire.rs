@@ -1,19 +1,19 @@
-//! What log frames carry: the kinds and the checkpoint that opens each segment. Format version 1.
+//! The frame kinds of a log segment, and the checkpoint at its start. Format version 1.
 
 use bytes::Bytes;
 
 use super::state::Meta;
 use crate::envelope::{u32_at, u64_at};
 
-/// Kinds of frames in a log segment. The frame's index is the record's, or what the kind says.
+/// Frame kinds in a log segment. The frame's index is a record index where the kind uses one.
 pub(crate) mod kind {
     /// First frame of each segment: a [`super::Checkpoint`].
     pub(crate) const CHECKPOINT: u8 = 1;
     /// A record.
     pub(crate) const APPEND: u8 = 2;
-    /// All records from the index on are void; no payload.
+    /// Drops all records from the index on. No payload.
     pub(crate) const TRUNCATE: u8 = 3;
-    /// All records up to the index are void; the payload is the caller's mark.
+    /// Drops all records up to the index. The payload is the caller's mark.
     pub(crate) const PURGE: u8 = 4;
     /// The payload is the vote.
     pub(crate) const VOTE: u8 = 5;
@@ -21,12 +21,13 @@ pub(crate) mod kind {
     pub(crate) const COMMITTED: u8 = 6;
 }
 
-/// What held when the segment was begun, so that earlier segments may go; and where the one before ends.
+/// The log's state at the start of a segment, so that earlier segments can be deleted, and the end of the previous
+/// segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
-    /// Length of the previous segment: what its file has past it is void. 0 where there was none.
+    /// Length of the previous segment, or 0 if there is none. Any bytes after it in that file are ignored.
     pub(crate) previous_end: u64,
-    /// Frames of the previous segment.
+    /// Number of frames in the previous segment.
     pub(crate) previous_frames: u64,
     /// Index of the first record.
     pub(crate) first: u64,
@@ -48,7 +49,7 @@ impl Checkpoint {
         out
     }
 
-    /// `None` where the bytes are not a checkpoint: with a checked tag, a bug or a newer writer.
+    /// Returns `None` if the bytes are not a checkpoint. With a valid tag, that means a bug or a newer writer.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (numbers, mut rest) = bytes.split_at_checked(32)?;
         let (vote, committed, mark) = (take(&mut rest)?, take(&mut rest)?, take(&mut rest)?);
@@ -64,7 +65,7 @@ impl Checkpoint {
     }
 }
 
-/// Writes presence (0, 1), length and bytes.
+/// Writes a presence byte (0 or 1), the length and the bytes.
 fn put(out: &mut Vec<u8>, bytes: Option<&Bytes>) {
     let content: &[u8] = bytes.map_or(&[], |bytes| bytes);
     let length = u32::try_from(content.len()).expect("marks are bounded by MAX_MARK");
@@ -73,7 +74,7 @@ fn put(out: &mut Vec<u8>, bytes: Option<&Bytes>) {
     out.extend_from_slice(content);
 }
 
-/// The inverse of [`put`]; the outer `None` says that the bytes are no good.
+/// The inverse of [`put`]. The outer `None` means that the input is malformed.
 fn take(rest: &mut &[u8]) -> Option<Option<Bytes>> {
     let (head, tail) = rest.split_at_checked(5)?;
     let (content, tail) = tail.split_at_checked(u32_at(head, 1) as usize)?;

@@ -1,8 +1,8 @@
-//! A small file beside the log that says how much of it is durable, so that lost or rotten records which were
-//! acknowledged are told from a tail that never was.
+//! The durable mark: a small file that records how much of the log is durable, to distinguish lost or corrupted
+//! acknowledged records from an unacknowledged tail.
 //!
-//! Main type: [`Mark`]. Two slots, written in turn and not synced: after a crash one of them holds, perhaps an older
-//! one. It is written only after a sync of what it claims, so it never claims too much.
+//! It has two slots that are written alternately and never synced. After a crash at least one is valid, though possibly
+//! outdated. A mark is written only after the sync that it describes, so it never overstates.
 
 use crate::disk::{Disk, DiskError};
 use crate::envelope::{u32_at, u64_at};
@@ -10,18 +10,18 @@ use crate::names::WITNESS;
 
 const MAGIC: [u8; 4] = *b"mWm1";
 const SLOT: usize = 40;
-/// Slots are this far apart, so that no torn sector holds both.
+/// Distance between the slots, so that one torn sector cannot affect both.
 const STRIDE: u64 = 4096;
 const FILE: usize = 2 * STRIDE as usize;
 
-/// The log is durable up to `offset` of `segment`, and all segments before are.
+/// The log is durable up to `offset` in `segment`, and in all earlier segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Mark {
     pub(crate) segment: u64,
     pub(crate) offset: u64,
 }
 
-/// Makes the file if it is not there.
+/// Creates the file if it does not exist.
 pub(crate) fn prepare(disk: &dyn Disk) -> Result<(), DiskError> {
     match disk.create(WITNESS) {
         Ok(()) | Err(DiskError::Exists { .. }) => {}
@@ -31,7 +31,7 @@ pub(crate) fn prepare(disk: &dyn Disk) -> Result<(), DiskError> {
     disk.write_at(WITNESS, there as u64, &vec![0; FILE - there])
 }
 
-/// Writes the mark into the slot of this generation. Nothing waits for it.
+/// Writes the mark to this generation's slot, without syncing.
 pub(crate) fn write(disk: &dyn Disk, generation: u64, mark: Mark) -> Result<(), DiskError> {
     let mut slot = [0; SLOT];
     slot[..4].copy_from_slice(&MAGIC);
@@ -43,7 +43,7 @@ pub(crate) fn write(disk: &dyn Disk, generation: u64, mark: Mark) -> Result<(), 
     disk.write_at(WITNESS, (generation % 2) * STRIDE, &slot)
 }
 
-/// The highest mark that holds and its generation; zeros where there is none.
+/// Returns the latest valid mark and its generation, or zeros if there is none.
 pub(crate) fn read(disk: &dyn Disk) -> Result<(u64, Mark), DiskError> {
     let mut bytes = vec![0; FILE];
     match disk.read_at(WITNESS, 0, &mut bytes) {

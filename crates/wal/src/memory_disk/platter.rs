@@ -1,16 +1,16 @@
-//! What a simulated disk holds: for each file what is durable, what is seen, and the writes between.
+//! The contents of a simulated disk: each file's durable content, visible content and unsynced writes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use crate::disk::DiskError;
 
-/// Deterministic chance (splitmix64).
+/// A deterministic random number generator (splitmix64).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Chance(pub(super) u64);
 
 impl Chance {
-    /// A number in `0..bound`; 0 for a bound of 0.
+    /// Returns a number in `0..bound`, or 0 if `bound` is 0.
     pub(super) fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.0;
@@ -20,14 +20,14 @@ impl Chance {
     }
 }
 
-/// A file, whatever its name.
+/// A file, independent of its name.
 #[derive(Clone, Debug, Default)]
 struct Inode {
     seen: Vec<u8>,
     durable: Vec<u8>,
     /// Writes since the last sync.
     unsynced: Vec<(u64, Vec<u8>)>,
-    /// Whoever has it open.
+    /// Tracks the open handles.
     held: Weak<()>,
 }
 
@@ -37,17 +37,17 @@ impl Inode {
     }
 }
 
-/// A change of the directory: this name now leads there, or nowhere.
+/// A directory change: a name and the inode that it now refers to, if any.
 type Entry = (String, Option<u64>);
 
-/// All files and names.
+/// All files and directory entries.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Platter {
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
     seen: BTreeMap<String, u64>,
     durable: BTreeMap<String, u64>,
-    /// Changes of the directory since its last sync, each of one or two entries at once.
+    /// Directory changes since the last sync. Each atomically changes one or two entries.
     unsynced: Vec<Vec<Entry>>,
 }
 
@@ -66,7 +66,7 @@ impl Platter {
         self.inodes.get(self.seen.get(name)?).map(|inode| &inode.seen)
     }
 
-    /// The file of this name, and what keeps its content for as long as it lives.
+    /// Returns a file's inode number, and a handle that keeps its content alive.
     pub(super) fn open(&mut self, name: &str) -> Option<(u64, Arc<()>)> {
         let number = *self.seen.get(name)?;
         let inode = self.inodes.get_mut(&number)?;
@@ -79,7 +79,7 @@ impl Platter {
         self.inodes.get(&number).map(|inode| &inode.seen)
     }
 
-    /// Bytes of all files that have a name or are open.
+    /// Returns the size of all files that have a name or are open.
     pub(super) fn used(&self) -> u64 {
         let taken = |number: &u64, inode: &Inode| inode.is_held() || self.seen.values().any(|seen| seen == number);
         self.inodes
@@ -93,7 +93,7 @@ impl Platter {
         self.seen.keys().cloned().collect()
     }
 
-    /// Writes as much as there is room for.
+    /// Writes as much as fits.
     pub(super) fn write(
         &mut self,
         name: &str,
@@ -148,7 +148,7 @@ impl Platter {
         inodes.retain(|number, inode| inode.is_held() || durable.values().any(|kept| kept == number));
     }
 
-    /// Keeps what was synced, a prefix of the directory's changes, and of each unsynced write all, none or a part.
+    /// Keeps the synced data, a prefix of the directory changes, and all, none or part of each unsynced write.
     pub(super) fn power_cut(&mut self, chance: &mut Chance) {
         let kept = chance.below(self.unsynced.len() as u64 + 1) as usize;
         let mut names = self.durable.clone();
@@ -186,7 +186,7 @@ fn set(names: &mut BTreeMap<String, u64>, (name, inode): Entry) {
     }
 }
 
-/// Writes into a file; a hole left by a lost earlier write reads as zeros.
+/// Writes into a file. A hole left by a lost earlier write reads as zeros.
 fn put(content: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
     let start = offset as usize;
     if bytes.is_empty() {

@@ -1,5 +1,5 @@
-//! What the tests of the log share.
-#![allow(dead_code, unreachable_pub, missing_docs)] // each test takes what it needs
+//! Helpers shared by the log's tests.
+#![allow(dead_code, unreachable_pub, missing_docs)] // Each test uses only some of the helpers.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ pub fn keys() -> KeyRing {
     KeyRing::new(KeyId(7), Key::new([42; 32]))
 }
 
-/// Salts that differ from call to call and from seed to seed.
+/// Returns salts that differ for each call and each seed.
 pub fn salts(seed: u64) -> Salts {
     let mut calls = 0;
     Box::new(move || {
@@ -21,7 +21,7 @@ pub fn salts(seed: u64) -> Salts {
     })
 }
 
-/// Small segments and a small cache, so that rotation and reading from disk happen.
+/// Returns a configuration with small segments and a small cache, to exercise rotation and disk reads.
 pub fn small() -> Config {
     Config { segment_bytes: 700, cache_bytes: 100, pending_bytes: 1 << 20, ..Config::default() }
 }
@@ -42,7 +42,7 @@ pub fn records(range: std::ops::Range<u64>) -> Vec<Record> {
     range.map(record).collect()
 }
 
-/// All records of the log.
+/// Reads all records of the log.
 pub fn all(log: &Log) -> Vec<Record> {
     let mut found = Vec::new();
     let mut range = log.range();
@@ -55,7 +55,7 @@ pub fn all(log: &Log) -> Vec<Record> {
     found
 }
 
-/// The newest segment's file.
+/// Returns the file name of the newest segment.
 pub fn last_segment(disk: &MemoryDisk) -> String {
     use wal::Disk;
     let names = disk.list().expect("live");

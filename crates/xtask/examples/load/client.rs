@@ -1,4 +1,4 @@
-//! One HTTP/2 connection to an API server, as the administrator of a kubeconfig. Main type: [`Client`].
+//! An HTTP/2 connection to an API server, authenticated by an administrator's kubeconfig.
 
 use std::{path::Path, sync::Arc};
 
@@ -14,26 +14,26 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject
 use serde_json::Value;
 use tokio::net::TcpStream;
 
-/// Bytes a server may send ahead on one stream: more than a list of 5,000 small objects.
+/// The flow control window per stream. Larger than a list of 5,000 small objects.
 const WINDOW: u32 = 16 << 20;
 
-/// Namespaces in which everything is made.
+/// The API path of namespaces.
 const NAMESPACES: &str = "/api/v1/namespaces";
 
-/// The media type of what is sent and asked for, patches and [`PROTOBUF`] apart.
+/// The default media type of requests and responses.
 pub(crate) const JSON: &str = "application/json";
 
-/// What client-go asks for.
+/// The Accept header that client-go sends.
 pub(crate) const PROTOBUF: &str = "application/vnd.kubernetes.protobuf,application/json";
 
-/// What a kubeconfig holds, ready for TLS.
+/// The TLS configuration from a kubeconfig.
 pub(crate) struct Identity(Arc<ClientConfig>);
 
 impl Identity {
-    /// Reads a kubeconfig as `mesh kubeconfig` writes it.
+    /// Reads a kubeconfig written by `mesh kubeconfig`.
     ///
     /// # Errors
-    /// Where one of its three parts is not there.
+    /// Fails if the CA, certificate or key is missing.
     pub(crate) fn read(path: &Path) -> Result<Self> {
         let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
         let part = |name: &str| {
@@ -63,10 +63,10 @@ impl Client {
     /// Connects to `https://HOST:PORT`.
     ///
     /// # Errors
-    /// Where nobody answers, or somebody else.
+    /// Fails if the server is unreachable or its certificate is not trusted.
     pub(crate) async fn connect(server: &str, identity: &Identity) -> Result<Self> {
-        let authority = server.strip_prefix("https://").context("the server is no https:// URL")?;
-        let host = authority.rsplit_once(':').context("the server's URL names no port")?.0;
+        let authority = server.strip_prefix("https://").context("the server is not an https:// URL")?;
+        let host = authority.rsplit_once(':').context("the server URL has no port")?.0;
         let tcp = TcpStream::connect(authority).await.with_context(|| format!("cannot connect to {authority}"))?;
         tcp.set_nodelay(true)?;
         let name = ServerName::try_from(host.to_owned())?;
@@ -78,10 +78,10 @@ impl Client {
         Ok(Self { sender, authority: authority.into() })
     }
 
-    /// Sends a request; fails on any answer but success. `media` is what is sent, or, without a body, what is asked for.
+    /// Sends a request. `media` is the body's media type, or the accepted type for a GET.
     ///
     /// # Errors
-    /// With the server's words.
+    /// Fails with the server's message on any non-success status.
     pub(crate) async fn send(
         &self,
         method: Method,
@@ -104,39 +104,39 @@ impl Client {
         Err(anyhow!("{status}: {}", String::from_utf8_lossy(&words)))
     }
 
-    /// Sends a request and takes in the whole answer; returns its length.
+    /// Sends a request, reads the whole response and returns its length.
     ///
     /// # Errors
-    /// As [`Client::send`].
+    /// See [`Client::send`].
     pub(crate) async fn call(&self, method: Method, path: &str, media: &str, body: Bytes) -> Result<usize> {
         let answer = self.send(method, path, media, body).await?.into_body().collect().await?.to_bytes();
-        ensure!(!answer.is_empty(), "an empty answer");
+        ensure!(!answer.is_empty(), "the response is empty");
         Ok(answer.len())
     }
 
-    /// Sends a request and reads the answer.
+    /// Sends a request and parses the JSON response.
     ///
     /// # Errors
-    /// As [`Client::send`].
+    /// See [`Client::send`].
     pub(crate) async fn json(&self, method: Method, path: &str, body: Bytes) -> Result<Value> {
         let answer = self.send(method, path, JSON, body).await?;
         Ok(serde_json::from_slice(&answer.into_body().collect().await?.to_bytes())?)
     }
 
-    /// The revision at which a collection is now.
+    /// Returns a collection's current resource version.
     ///
     /// # Errors
-    /// As [`Client::send`].
+    /// See [`Client::send`].
     pub(crate) async fn revision(&self, collection: &str) -> Result<String> {
         let list = self.json(Method::GET, &format!("{collection}?limit=1"), Bytes::new()).await?;
         let revision = list["metadata"]["resourceVersion"].as_str();
         revision.map(str::to_owned).context("a list without a resourceVersion")
     }
 
-    /// Makes a namespace, or finds it made.
+    /// Creates a namespace unless it exists.
     ///
     /// # Errors
-    /// As [`Client::send`].
+    /// See [`Client::send`].
     pub(crate) async fn create_namespace(&self, name: &str) -> Result<()> {
         let body = format!(r#"{{"apiVersion":"v1","kind":"Namespace","metadata":{{"name":"{name}"}}}}"#);
         match self.call(Method::POST, NAMESPACES, JSON, body.into()).await {
@@ -145,23 +145,23 @@ impl Client {
         }
     }
 
-    /// Waits until a namespace has the account that pods need: a controller makes it.
+    /// Waits until a controller has created the namespace's default ServiceAccount, which pods need.
     ///
     /// # Errors
-    /// Where it does not come.
+    /// Fails if it does not appear.
     pub(crate) async fn account(&self, namespace: &str) -> Result<()> {
         let path = format!("{NAMESPACES}/{namespace}/serviceaccounts");
         let follow = format!("{path}?watch=true&timeoutSeconds=60&fieldSelector=metadata.name%3Ddefault");
-        // Without a revision a watch begins with what there is.
+        // A watch without a resource version starts with the existing objects.
         let mut stream = self.send(Method::GET, &follow, JSON, Bytes::new()).await?.into_body();
-        stream.frame().await.with_context(|| format!("{namespace} has no default account"))??;
+        stream.frame().await.with_context(|| format!("{namespace} has no default ServiceAccount"))??;
         Ok(())
     }
 
-    /// Makes a ConfigMap of 1 KiB.
+    /// Creates a 1 KiB ConfigMap.
     ///
     /// # Errors
-    /// As [`Client::send`].
+    /// See [`Client::send`].
     pub(crate) async fn create(&self, namespace: &str, name: &str) -> Result<usize> {
         let text = "x".repeat(1024);
         let body = format!(

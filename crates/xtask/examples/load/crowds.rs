@@ -1,4 +1,4 @@
-//! Many clients at once: [`watchers`] that read, [`stalled`] ones that do not, and [`lists`].
+//! Loads with many concurrent clients: active [`watchers`], [`stalled`] watchers that do not read, and [`lists`].
 
 use std::time::Instant;
 
@@ -19,20 +19,20 @@ use crate::{
 const NAMESPACE: &str = "crowd";
 const COLLECTION: &str = "/api/v1/namespaces/crowd/configmaps";
 
-/// Connections that clients share.
+/// Number of connections that the clients share.
 const CONNECTIONS: u64 = 100;
 
-/// Objects made while they watch.
+/// Objects created during a watch.
 const CREATES: u64 = 100;
 
-/// `count` ConfigMaps of 1 KiB, for the others to list.
+/// Creates `count` ConfigMaps of 1 KiB for the other loads.
 pub(crate) async fn fill(target: &Target) -> Result<Sample> {
     target.client.create_namespace(NAMESPACE).await?;
     let bytes = target.client.create(NAMESPACE, &format!("first-{}", std::process::id())).await?;
     Ok(Sample { bytes, ..measure(target, target.count, create(target, target.count)).await? })
 }
 
-/// `count` watchers of what is there. An operation is one event at one of them.
+/// Runs `count` watchers from the current revision. An operation is one event delivered to one watcher.
 pub(crate) async fn watchers(target: &Target) -> Result<Sample> {
     let from = target.client.revision(COLLECTION).await?;
     let watches = ask(target, &format!("watch=true&resourceVersion={from}")).await?;
@@ -44,7 +44,7 @@ pub(crate) async fn watchers(target: &Target) -> Result<Sample> {
     measure(target, target.count * CREATES, all).await
 }
 
-/// `count` watchers that ask for all that is there, and do not read it.
+/// Opens `count` watches that request the initial state and never read it.
 pub(crate) async fn stalled(target: &Target) -> Result<Sample> {
     let _watches = ask(target, "watch=true").await?;
     let wait = async {
@@ -54,7 +54,7 @@ pub(crate) async fn stalled(target: &Target) -> Result<Sample> {
     measure(target, target.count, wait).await
 }
 
-/// `count` lists of what is there, which have all begun before one is read.
+/// Starts `count` lists before it reads any of them.
 pub(crate) async fn lists(target: &Target) -> Result<Sample> {
     let all = async {
         let readers: JoinSet<_> = ask(target, "").await?.into_iter().map(|list| read_lines(list, 1)).collect();
@@ -76,7 +76,7 @@ async fn create(target: &Target, count: u64) -> Result<()> {
     spread(&target.client, count, one).await
 }
 
-/// `count` answers to one question, unread.
+/// Sends the same query `count` times and returns the unread response bodies.
 async fn ask(target: &Target, query: &str) -> Result<Vec<Incoming>> {
     let (path, mut answers) = (format!("{COLLECTION}?{query}"), Vec::new());
     for _ in 0..CONNECTIONS {
@@ -91,7 +91,7 @@ async fn ask(target: &Target, query: &str) -> Result<Vec<Incoming>> {
 async fn read_lines(mut answer: Incoming, lines: u64) -> Result<()> {
     let mut read = 0;
     while read < lines {
-        let data = answer.frame().await.context("an answer ended early")??.into_data().unwrap_or_default();
+        let data = answer.frame().await.context("a response ended early")??.into_data().unwrap_or_default();
         read += data.iter().filter(|byte| **byte == b'\n').count() as u64;
     }
     Ok(())

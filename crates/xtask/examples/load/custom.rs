@@ -1,4 +1,4 @@
-//! Creates objects of a kind that a definition adds, with 200 fields and 10 rules: [`create`].
+//! Creates custom resources whose definition has 200 fields and 10 validation rules.
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -13,7 +13,7 @@ const FIELDS: usize = 200;
 
 const RULES: usize = 10;
 
-/// Fields that an object has.
+/// Number of fields set in each object.
 const FILLED: usize = 40;
 
 fn definition() -> Value {
@@ -33,10 +33,10 @@ fn definition() -> Value {
     })
 }
 
-/// Creates, by `count` clients.
+/// Creates objects with `count` clients.
 ///
 /// # Errors
-/// On the first request that fails.
+/// Fails on the first failed request.
 pub(crate) async fn create(target: &Target) -> Result<Sample> {
     let client = &target.client;
     client.create_namespace(NAMESPACE).await?;

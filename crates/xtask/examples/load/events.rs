@@ -1,4 +1,4 @@
-//! A watch as a stream of events: [`Events`].
+//! Reads a watch as a stream of events.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -9,29 +9,29 @@ use serde_json::Value;
 
 use crate::client::{Client, JSON};
 
-/// Longest event: more than the largest object that a server takes.
+/// Maximum event size, larger than any object that a server accepts.
 const EVENT_BYTES_MAX: usize = 4 << 20;
 
-/// What happens to a collection.
+/// A watch on a collection.
 pub(crate) struct Events {
     stream: Incoming,
     buffer: Vec<u8>,
 }
 
 impl Events {
-    /// What happens from now on.
+    /// Watches from the current revision.
     ///
     /// # Errors
-    /// Where the watch is refused.
+    /// Fails if the watch is rejected.
     pub(crate) async fn of(client: &Client, collection: &str) -> Result<Self> {
         let from = client.revision(collection).await?;
         Self::open(client, collection, &format!("resourceVersion={from}")).await
     }
 
-    /// What there is, a `BOOKMARK`, and what happens then.
+    /// Watches the initial state, which ends with a `BOOKMARK`, and all later changes.
     ///
     /// # Errors
-    /// Where the watch is refused.
+    /// Fails if the watch is rejected.
     pub(crate) async fn with_state(client: &Client, collection: &str) -> Result<Self> {
         let query =
             "resourceVersion=0&resourceVersionMatch=NotOlderThan&sendInitialEvents=true&allowWatchBookmarks=true";
@@ -44,10 +44,10 @@ impl Events {
         Ok(Self { stream, buffer: Vec::new() })
     }
 
-    /// The next object and what happened to it: `ADDED`, `MODIFIED`, `DELETED`.
+    /// Returns the next event's type (`ADDED`, `MODIFIED` or `DELETED`) and object.
     ///
     /// # Errors
-    /// Where the watch ends.
+    /// Fails if the watch ends.
     pub(crate) async fn next(&mut self) -> Result<(String, Value)> {
         loop {
             if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
@@ -61,7 +61,7 @@ impl Events {
             if let Ok(data) = frame.into_data() {
                 self.buffer.extend_from_slice(&data);
             }
-            ensure!(self.buffer.len() <= EVENT_BYTES_MAX, "an event has no end");
+            ensure!(self.buffer.len() <= EVENT_BYTES_MAX, "an event is too large");
         }
     }
 }

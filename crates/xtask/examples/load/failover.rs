@@ -1,4 +1,4 @@
-//! How long writes stop when the leader is killed: [`run`].
+//! Measures how long writes are unavailable after the leader is killed.
 
 use std::{process::Command, time::Instant};
 
@@ -9,19 +9,19 @@ use crate::{
     sample::{Sample, cpu_microseconds},
 };
 
-/// Where is written.
+/// The namespace for the writes.
 const NAMESPACE: &str = "failover";
 
-/// Longest wait for a write.
+/// Maximum wait for a successful write.
 const LIMIT_SECONDS: u64 = 60;
 
-/// Writes `count` objects, kills the first process, and waits until the server takes another write. The others' processor
-/// time counts.
+/// Writes `count` objects, kills the first process, and waits until the server accepts another write. CPU time covers
+/// the other processes.
 ///
 /// # Errors
-/// Where a write fails before the kill, or for long after it.
+/// Fails if a write fails before the kill, or if none succeeds in time after it.
 pub(crate) async fn run(target: &Target) -> Result<Sample> {
-    let (victim, others) = target.pids.split_first().context("nobody is to be killed")?;
+    let (victim, others) = target.pids.split_first().context("no process to kill")?;
     let client = &target.client;
     client.create_namespace(NAMESPACE).await?;
     for number in 0..target.count {
@@ -29,12 +29,12 @@ pub(crate) async fn run(target: &Target) -> Result<Sample> {
     }
     let cpu = cpu_microseconds(others)?;
     let killed = Command::new("sh").args(["-c", "kill -s KILL \"$0\"", &victim.to_string()]).status()?;
-    ensure!(killed.success(), "process {victim} cannot be killed");
+    ensure!(killed.success(), "cannot kill process {victim}");
     let start = Instant::now();
     let mut tries = 0;
     while let Err(error) = client.create(NAMESPACE, &format!("after-{victim}-{tries}")).await {
         tries += 1;
-        ensure!(start.elapsed().as_secs() < LIMIT_SECONDS, "no write within {LIMIT_SECONDS} s: {error:#}");
+        ensure!(start.elapsed().as_secs() < LIMIT_SECONDS, "no write succeeded within {LIMIT_SECONDS} s: {error:#}");
     }
     let (elapsed, cpu) = (start.elapsed(), cpu_microseconds(others)? - cpu);
     Ok(Sample::new(1, vec![elapsed], elapsed, cpu))

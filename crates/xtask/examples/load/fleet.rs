@@ -1,4 +1,4 @@
-//! What is done to a large cluster, each until its API tells that it is over: [`nodes`], [`deploy`], [`roll`], [`lose`].
+//! Operations on a large cluster. Each waits until the API shows that it has completed.
 
 use std::{collections::HashMap, time::Instant};
 
@@ -13,25 +13,25 @@ use crate::{
     sample::Sample,
 };
 
-/// Pods of a Deployment, which has a Service.
+/// Replicas per Deployment. Each Deployment also has a Service.
 const REPLICAS: u64 = 6;
 
-/// Deployments of a namespace.
+/// Deployments per namespace.
 const NEIGHBOURS: u64 = 10;
 
-/// Until `count` nodes are ready.
+/// Waits until `count` nodes are Ready.
 pub(crate) async fn nodes(target: &Target) -> Result<Sample> {
     let is_ready = |condition: &Value| condition["type"] == "Ready" && condition["status"] == "True";
     let is = |node: &Value| items(&node["status"]["conditions"]).any(is_ready);
     until(target, "/api/v1/nodes", is, target.count).await
 }
 
-/// `count` Deployments with a Service each, until all their pods are ready.
+/// Creates `count` Deployments with a Service each, and waits until all their pods are ready.
 pub(crate) async fn deploy(target: &Target) -> Result<Sample> {
     in_waves(target, 1, create).await
 }
 
-/// Another template for each, until all pods have it and are ready.
+/// Updates each Deployment's template, and waits until all pods are updated and ready.
 pub(crate) async fn roll(target: &Target) -> Result<Sample> {
     let change = |client: Client, number| async move {
         let path = format!("/apis/apps/v1/namespaces/{}/deployments/app-{number}", namespace(number));
@@ -41,8 +41,8 @@ pub(crate) async fn roll(target: &Target) -> Result<Sample> {
     in_waves(target, 2, change).await
 }
 
-/// Brings all Deployments to a generation, a namespace at a time: all nodes share this machine's cores, and one that falls behind for seconds
-/// loses its connections.
+/// Brings all Deployments to a generation, one namespace at a time. All nodes share this machine's cores, and a node
+/// that stalls for seconds loses its connections.
 async fn in_waves<F>(target: &Target, generation: u64, change: impl Fn(Client, u64) -> F) -> Result<Sample>
 where
     F: Future<Output = Result<()>>,
@@ -58,7 +58,7 @@ where
     Ok(Sample::new(target.count, Vec::new(), start.elapsed(), 0))
 }
 
-/// Until no endpoint is ready on the first `count` nodes, which are dead.
+/// Waits until no endpoint is ready on the first `count` nodes, which were killed.
 pub(crate) async fn lose(target: &Target) -> Result<Sample> {
     let is_stale = |endpoint: &Value| {
         let node = endpoint["nodeName"].as_str().and_then(|name| name.strip_prefix('w')?.parse::<u64>().ok());
@@ -102,7 +102,8 @@ async fn rolled_out(target: &Target, namespace: &str, count: u64, generation: u6
     until(target, &format!("/apis/apps/v1/namespaces/{namespace}/deployments"), is, count).await
 }
 
-/// Until so many objects of a collection are so. As an informer does, it begins anew where its watch ends.
+/// Waits until exactly `expected` objects in a collection satisfy `is`. Relists when the watch ends, as an informer
+/// does.
 async fn until(target: &Target, collection: &str, is: impl Fn(&Value) -> bool, wanted: u64) -> Result<Sample> {
     let start = Instant::now();
     loop {

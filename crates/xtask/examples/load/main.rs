@@ -1,8 +1,8 @@
-//! The load that `cargo xtask bench` puts on nodes: a small API client of our own, so that its cost is little and known.
+//! The load generator for `cargo xtask bench`. It uses a minimal API client, so that its own cost is small and known.
 //!
-//! `load WHAT COUNT SERVER KUBECONFIG PIDS SECONDS` prints a [`Sample`] as JSON, with the processor time that the processes PIDS
-//! (`1,2`) took for an operation. COUNT is the number of clients, or of operations. Closed loops over HTTP/2: a client sends
-//! when it has its answer. Leaves out rates given from outside.
+//! `load WHAT COUNT SERVER KUBECONFIG PIDS SECONDS` prints a [`Sample`] as JSON, including the CPU time per operation
+//! of the processes in PIDS (such as `1,2`). COUNT is the number of clients or operations. Clients run in a closed loop
+//! over HTTP/2: each sends its next request when it has the response. A configurable request rate is not supported.
 
 mod client;
 mod crowds;
@@ -24,10 +24,10 @@ use anyhow::{Result, bail};
 use client::{Client, Identity, JSON, PROTOBUF};
 use sample::Sample;
 
-/// A load that is not over by then never will be.
+/// Overall timeout for a load.
 const PATIENCE: Duration = Duration::from_secs(3600);
 
-/// Whom to load, and how much.
+/// The server to load, and the load's parameters.
 struct Target {
     server: String,
     identity: Identity,
@@ -39,7 +39,7 @@ struct Target {
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    // The only provider in the program.
+    // This is the only crypto provider in the binary.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [what, count, server, kubeconfig, pids, seconds] = &arguments[..] else {
@@ -82,6 +82,6 @@ async fn run(what: &str, target: &Target) -> Result<Sample> {
         "pods-stream" => pods::stream(target).await,
         "place" => pods::place(target).await,
         "failover" => failover::run(target).await,
-        _ => bail!("no load is called {what:?}"),
+        _ => bail!("unknown load {what:?}"),
     }
 }

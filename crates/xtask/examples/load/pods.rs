@@ -1,4 +1,4 @@
-//! Pods that run: how long one takes from its create to Running ([`run`], [`stream`]), and one on each node ([`place`]).
+//! Measures the time from pod creation to Running ([`run`], [`stream`]), and starts one pod per node ([`place`]).
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -15,18 +15,18 @@ use crate::{
     sample::{Sample, cpu_microseconds},
 };
 
-/// The image, which the nodes have.
+/// The image, which is already imported on the nodes.
 const IMAGE: &str = "mesh.test/busybox:1";
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
-/// Between two pods of a stream.
+/// Interval between pod creations in a stream.
 const STREAM_PERIOD: Duration = Duration::from_millis(100);
 
-/// `count` pods on the first node, ten a second however long they take.
+/// Creates `count` pods on the first node at ten per second, without waiting for earlier ones.
 ///
 /// # Errors
-/// Where a request fails.
+/// Fails if a request fails.
 pub(crate) async fn stream(target: &Target) -> Result<Sample> {
     target.client.account("default").await?;
     let mut events = Events::of(&target.client, PODS).await?;
@@ -49,15 +49,15 @@ pub(crate) async fn stream(target: &Target) -> Result<Sample> {
     Ok(sample)
 }
 
-/// `count` pods on the first node, one after the other.
+/// Runs `count` pods on the first node sequentially.
 ///
 /// # Errors
-/// Where one fails.
+/// Fails if a pod fails.
 pub(crate) async fn run(target: &Target) -> Result<Sample> {
     target.client.account("default").await?;
     let mut events = Events::of(&target.client, PODS).await?;
     let (start, mut cpu, mut latencies) = (Instant::now(), 0, Vec::new());
-    // The first is not counted: it warms what all others use.
+    // The first pod is a warm-up and is not counted.
     for number in 0..=target.count {
         let name = format!("p{}-{number}", std::process::id());
         let (created, before) = (Instant::now(), cpu_microseconds(&target.pids)?);
@@ -74,10 +74,10 @@ pub(crate) async fn run(target: &Target) -> Result<Sample> {
     Ok(Sample::new(target.count, latencies, start.elapsed(), cpu))
 }
 
-/// A pod on each of `count` nodes, which runs on.
+/// Starts a pod on each of `count` nodes and leaves them running.
 ///
 /// # Errors
-/// Where one fails.
+/// Fails if a pod fails.
 pub(crate) async fn place(target: &Target) -> Result<Sample> {
     target.client.account("default").await?;
     let mut events = Events::of(&target.client, PODS).await?;
@@ -101,7 +101,7 @@ fn pod(name: &str, node: u64) -> Bytes {
     json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name }, "spec": spec }).to_string().into()
 }
 
-/// Waits until the pod is in this phase, or this happened to it.
+/// Waits until `what` is the pod's phase or its event type.
 async fn until(events: &mut Events, name: &str, what: &str) -> Result<()> {
     loop {
         let (kind, object): (String, Value) = events.next().await?;

@@ -1,4 +1,4 @@
-//! Requests for ConfigMaps of 1 KiB, one kind each: [`create`], [`get`], [`patch`], [`list`].
+//! Request loads on 1 KiB ConfigMaps: [`create`], [`get`], [`patch`] and [`list`].
 
 use std::{
     future::Future,
@@ -20,25 +20,25 @@ use crate::{
     sample::{Sample, cpu_microseconds},
 };
 
-/// Their namespace.
+/// The ConfigMaps' namespace.
 const NAMESPACE: &str = "load";
 
-/// Objects that are read and patched.
+/// Number of objects that are read and patched.
 const OBJECTS: u64 = 1_000;
 
-/// Objects of the collection that is listed.
+/// Number of objects in a list.
 const LISTED: u64 = 5_000;
 
-/// Clients that make it.
+/// Number of clients that populate the collection.
 const FILLERS: u64 = 16;
 
-/// The last object of a collection that is complete.
+/// The name of the marker object that shows that the collection is populated.
 const FILLED: &str = "filled";
 
-/// Creates, by `count` clients.
+/// Creates objects with `count` clients.
 ///
 /// # Errors
-/// On the first request that fails.
+/// Fails on the first failed request.
 pub(crate) async fn create(target: &Target) -> Result<Sample> {
     target.client.create_namespace(NAMESPACE).await?;
     let process = std::process::id();
@@ -48,10 +48,10 @@ pub(crate) async fn create(target: &Target) -> Result<Sample> {
     .await
 }
 
-/// Reads of single objects in a media type, by `count` clients.
+/// Gets single objects in a media type with `count` clients.
 ///
 /// # Errors
-/// On the first request that fails.
+/// Fails on the first failed request.
 pub(crate) async fn get(target: &Target, media: &'static str) -> Result<Sample> {
     fill(&target.client).await?;
     measure(target, move |client, number| async move {
@@ -60,10 +60,10 @@ pub(crate) async fn get(target: &Target, media: &'static str) -> Result<Sample> 
     .await
 }
 
-/// Merge patches, by `count` clients.
+/// Sends merge patches with `count` clients.
 ///
 /// # Errors
-/// On the first request that fails.
+/// Fails on the first failed request.
 pub(crate) async fn patch(target: &Target) -> Result<Sample> {
     fill(&target.client).await?;
     measure(target, |client, number| async move {
@@ -73,13 +73,13 @@ pub(crate) async fn patch(target: &Target) -> Result<Sample> {
     .await
 }
 
-/// So many lists of the collection in a media type, by one client.
+/// Lists the collection `count` times in a media type with one client.
 ///
 /// # Errors
-/// On the first request that fails.
+/// Fails on the first failed request.
 pub(crate) async fn list(target: &Target, media: &str) -> Result<Sample> {
     fill(&target.client).await?;
-    // Only the first so many: creates may have left more.
+    // Set a limit, because the create load may have left more objects.
     let path = format!("/api/v1/namespaces/{NAMESPACE}/configmaps?limit={LISTED}");
     let (start, cpu, mut latencies) = (Instant::now(), cpu_microseconds(&target.pids)?, Vec::new());
     for _ in 0..target.count {
@@ -95,7 +95,7 @@ fn path(number: u64) -> String {
     format!("/api/v1/namespaces/{NAMESPACE}/configmaps/o-{}", number % OBJECTS)
 }
 
-/// Runs an operation in a closed loop of so many clients.
+/// Runs an operation in a closed loop with `count` clients.
 pub(crate) async fn measure<F, W>(target: &Target, work: W) -> Result<Sample>
 where
     F: Future<Output = Result<()>> + Send,
@@ -124,7 +124,7 @@ where
     Ok(Sample::new(latencies.len() as u64, latencies, elapsed, cpu))
 }
 
-/// Makes the objects `o-0`, `o-1`, ..., unless another row did.
+/// Creates the objects `o-0`, `o-1` and so on, unless an earlier benchmark did.
 async fn fill(client: &Client) -> Result<()> {
     client.create_namespace(NAMESPACE).await?;
     let filled = format!("/api/v1/namespaces/{NAMESPACE}/configmaps/{FILLED}");
@@ -137,7 +137,7 @@ async fn fill(client: &Client) -> Result<()> {
     client.create(NAMESPACE, FILLED).await.map(drop)
 }
 
-/// Has [`FILLERS`] clients do something for each number below `count`.
+/// Runs `work` for each number below `count`, on [`FILLERS`] concurrent clients.
 pub(crate) async fn spread<F, W>(client: &Client, count: u64, work: W) -> Result<()>
 where
     F: Future<Output = Result<()>> + Send,

@@ -1,4 +1,4 @@
-//! Pods given their nodes, through the API: [`run`]. The nodes are objects only, so nothing runs.
+//! Measures pod scheduling through the API. The Nodes are only objects, so no pod runs.
 
 use std::{collections::HashMap, time::Instant};
 
@@ -15,7 +15,7 @@ use crate::{
     sample::{Sample, cpu_microseconds},
 };
 
-/// Nodes there are.
+/// Number of fake Nodes.
 const NODES: u64 = 100;
 
 /// Clients that create the pods.
@@ -24,11 +24,11 @@ const CREATORS: u64 = 32;
 const PODS: &str = "/api/v1/namespaces/schedule/pods";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 
-/// Creates `count` pods and waits until each has a node. An operation is one pod, from before its create to the watch's
-/// event that names its node.
+/// Creates `count` pods and waits until all are bound. An operation lasts from a pod's create request to the watch
+/// event with its node.
 ///
 /// # Errors
-/// On the first request that fails.
+/// Fails on the first failed request.
 pub(crate) async fn run(target: &Target) -> Result<Sample> {
     let client = &target.client;
     client.create_namespace("schedule").await?;
@@ -52,13 +52,13 @@ pub(crate) async fn run(target: &Target) -> Result<Sample> {
     let mut latencies = Vec::new();
     for created in creators.join_all().await {
         for (name, at) in created? {
-            latencies.push(bound.get(&name).context("it was bound")?.saturating_duration_since(at));
+            latencies.push(bound.get(&name).context("the pod was not bound")?.saturating_duration_since(at));
         }
     }
     Ok(Sample::new(target.count, latencies, elapsed, cpu))
 }
 
-/// Creates pods; each task tells when it sent which.
+/// Creates pods concurrently. Each task returns the name and send time of its pods.
 fn create(client: &Client, count: u64) -> JoinSet<Result<Vec<(String, Instant)>>> {
     let mut creators = JoinSet::new();
     for first in 0..CREATORS {
@@ -83,7 +83,7 @@ fn pod(name: &str) -> Bytes {
     json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec }).to_string().into()
 }
 
-/// A node that is ready, as its kubelet would tell it.
+/// Creates a Ready Node and its Lease, as a kubelet would.
 async fn node(client: &Client, number: u64) -> Result<()> {
     let name = format!("fake-{number}");
     let room = json!({ "cpu": "32", "memory": "256Gi", "pods": "110" });
@@ -93,13 +93,13 @@ async fn node(client: &Client, number: u64) -> Result<()> {
     let object =
         json!({ "apiVersion": "v1", "kind": "Node", "metadata": { "name": name, "labels": labels }, "status": status });
     let made = client.json(Method::POST, "/api/v1/nodes", object.to_string().into()).await?;
-    // The server's clock will do for ours.
-    let now = made["metadata"]["creationTimestamp"].as_str().context("a node has a time")?.replace('Z', ".000000Z");
+    // Use the server's clock.
+    let now = made["metadata"]["creationTimestamp"].as_str().context("the Node has no creation timestamp")?.replace('Z', ".000000Z");
     let spec = json!({ "holderIdentity": name, "leaseDurationSeconds": 40, "renewTime": now });
     let lease =
         json!({ "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": { "name": name }, "spec": spec });
     client.call(Method::POST, LEASES, JSON, lease.to_string().into()).await?;
-    // A new node is tainted until its kubelet has said that it is ready.
+    // A new Node is tainted until its kubelet reports that it is ready.
     let path = format!("/api/v1/nodes/{name}");
     let untaint = r#"{"spec":{"taints":null}}"#;
     client.call(Method::PATCH, &path, "application/merge-patch+json", untaint.into()).await.map(drop)

@@ -1,4 +1,4 @@
-//! One create at a time, until each of many watchers has seen it: [`run`].
+//! Measures watch latency: creates one object at a time and waits until every watcher has seen it.
 
 use std::time::Instant;
 
@@ -15,22 +15,22 @@ use crate::{
     sample::{Sample, cpu_microseconds},
 };
 
-/// Where it is created.
+/// The namespace for the objects.
 const NAMESPACE: &str = "watched";
 
-/// Beginning of the names of what is created.
+/// The name prefix of the objects.
 const PREFIX: &str = "seen-";
 
-/// Connections that the watchers share: a server takes some 200 requests on one.
+/// Number of connections that the watchers share. A server allows about 200 streams on each.
 const CONNECTIONS: u64 = 4;
 
-/// Objects made while they watch.
+/// Objects created during the watch.
 const CREATES: u64 = 200;
 
-/// `count` watchers see [`CREATES`] creates.
+/// Runs `count` watchers over [`CREATES`] creates.
 ///
 /// # Errors
-/// On the first request that fails, or where a watch ends.
+/// Fails on the first failed request or if a watch ends.
 pub(crate) async fn run(target: &Target) -> Result<Sample> {
     let client = &target.client;
     client.create_namespace(NAMESPACE).await?;
@@ -57,7 +57,7 @@ pub(crate) async fn run(target: &Target) -> Result<Sample> {
     Ok(Sample::new(CREATES, latencies, elapsed, cpu))
 }
 
-/// Tells when each of our creates was seen: controllers put objects of their own into a namespace.
+/// Reports when each of our objects is seen. Skips the objects that controllers add to the namespace.
 async fn tell(mut events: Events, sender: Sender<Instant>) {
     while let Ok((_, object)) = events.next().await {
         let ours = object["metadata"]["name"].as_str().is_some_and(|name| name.starts_with(PREFIX));

@@ -1,4 +1,4 @@
-//! How long a machine without power still gets connections of a Service. Main function: [`run`].
+//! Measures how long a machine that lost power keeps receiving a Service's connections.
 
 use std::{
     thread::sleep,
@@ -20,10 +20,10 @@ use super::{
 /// A Service with a pod on each of three nodes.
 const OBJECTS: &str = include_str!("death.yaml");
 
-/// Deaths are spread over so long a time: signs of life come twice in it.
+/// Kills are spread over this interval, which covers two heartbeats.
 const SPREAD: Duration = Duration::from_secs(1);
 
-/// Each time in a new cluster: a machine that has died before is trusted later.
+/// Uses a new cluster for each run, because a node that failed before has a longer hold-down time.
 pub(crate) fn run(lab: &mut Lab) -> Result<Measured> {
     let mut turn = 0;
     repeat(lab.repeats, || {
@@ -35,7 +35,7 @@ pub(crate) fn run(lab: &mut Lab) -> Result<Measured> {
     })
 }
 
-/// Until the first node's kernel has no rule with the pod of the third.
+/// Measures the time until the first node's nftables rules no longer refer to the third node's pod.
 fn measure(sandbox: &Sandbox, after: Duration) -> Result<Duration> {
     sandbox.deploy(OBJECTS)?;
     let question = ["get", "pods", "--field-selector=spec.nodeName=node-3", "-o=jsonpath={.items[0].status.podIP}"];
@@ -43,12 +43,12 @@ fn measure(sandbox: &Sandbox, after: Duration) -> Result<Duration> {
     let until = |is_used: bool| {
         eventually(QUORUM_LIMIT, || {
             let rules = said(inside(&sandbox.namespace(1)).args(["nft", "list", "ruleset"]))?;
-            ensure!(rules.contains(&address) == is_used, "the rules for {address} stay as they are");
+            ensure!(rules.contains(&address) == is_used, "the rules for {address} have not changed");
             Ok(())
         })
     };
     until(true)?;
-    // measured: the moment of a death is part of what this is about
+    // measured: the timing of the kill is part of this benchmark
     sleep(after);
     let died = Instant::now();
     sandbox.dev(&["kill", "node-3"])?;

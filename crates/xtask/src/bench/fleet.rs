@@ -1,4 +1,5 @@
-//! A large cluster on one machine: three voters, and workers that are whole nodes but for containers and data plane. Main function: [`stage`].
+//! Benchmarks a large cluster on one machine: three voters, and workers that are complete nodes except for containers
+//! and the data plane.
 
 use std::{
     thread::sleep,
@@ -9,39 +10,39 @@ use anyhow::{Context, Result};
 
 use super::{costs::resident, lab::Lab, node::Node, row::Measured, sample::cpu_microseconds, swarm::Swarm, times};
 
-/// Room for the pods of 16,384 machines.
+/// Large enough for 16,384 nodes.
 const POD_RANGE: &str = "10.64.0.0/10";
 
-/// A whole number of the periods of all that wakes by the clock.
+/// A multiple of all periodic timers.
 const REST: Duration = Duration::from_secs(60);
 
-/// What happens to it, in this order.
+/// The benchmark stages, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// All workers join, until they are ready.
+    /// Joins all workers and waits until they are Ready.
     Join,
-    /// All Deployments are made, until their pods are ready.
+    /// Creates all Deployments and waits until their pods are ready.
     Deploy,
-    /// Nothing.
+    /// Idles.
     Rest,
-    /// Deployments get another template: all, unless fewer were asked for.
+    /// Updates the pod template of all Deployments, or of `--rolled` of them.
     Roll,
-    /// A third of the workers is killed, until the API has no ready endpoint on them.
+    /// Kills a third of the workers and waits until the API has no ready endpoint on them.
     Lose,
-    /// The leader is killed, until the next write.
+    /// Kills the leader and waits for the next successful write.
     Failover,
 }
 
-/// The cluster.
+/// The large cluster.
 #[derive(Debug)]
 pub(crate) struct Fleet {
     voters: Vec<Node>,
-    /// With how many workers each is to have. The first is the one that is lost.
+    /// The worker processes, each with its target worker count. The first is the one that gets killed.
     swarms: Vec<(Swarm, u32)>,
     done: Vec<Stage>,
 }
 
-/// Seconds that a stage takes, and processor time of each worker. The stages that it needs come first.
+/// Measures a stage's duration in seconds and the CPU time per worker. Runs the stages that it depends on first.
 pub(crate) fn stage(lab: &mut Lab, stage: Stage) -> Result<Measured> {
     let mut fleet = lab.fleet.take().map_or_else(|| Fleet::found(lab), Ok)?;
     for needed in [Stage::Join, Stage::Deploy].into_iter().take_while(|needed| *needed != stage) {
@@ -70,7 +71,7 @@ impl Fleet {
             Stage::Join => self.join(lab),
             Stage::Deploy => self.costs(|fleet| fleet.load(lab, "fleet-deploy", lab.deployments)),
             Stage::Rest => self.costs(|_| {
-                // measured: what processes take over time is what this is about
+                // measured: resource usage over time is the subject of this benchmark
                 sleep(REST);
                 Ok(())
             }),
@@ -92,7 +93,7 @@ impl Fleet {
             fleet.load(lab, "fleet-nodes", lab.workers)
         })?;
         let restarts: usize = self.swarms.iter().map(|(swarm, _)| swarm.restarts()).sum::<Result<_>>()?;
-        Ok(Measured { note: format!("{}; {restarts} started again", measured.note), ..measured })
+        Ok(Measured { note: format!("{}; {restarts} restarted", measured.note), ..measured })
     }
 
     fn load(&self, lab: &Lab, what: &str, count: u32) -> Result<()> {
@@ -100,9 +101,9 @@ impl Fleet {
         lab.load_at(what, count, &voter.server, &voter.ask(&["kubeconfig"])?, &[voter.pid()?]).map(drop)
     }
 
-    /// What something takes of each worker that stays, and of each voter.
+    /// Measures the cost of `work` for each surviving worker and each voter.
     fn costs(&mut self, work: impl FnOnce(&mut Self) -> Result<()>) -> Result<Measured> {
-        let (swarm, workers) = self.swarms.last().context("there are workers")?;
+        let (swarm, workers) = self.swarms.last().context("there are no workers")?;
         let workers = f64::from(*workers);
         let pids =
             [Ok(swarm.pid())].into_iter().chain(self.voters.iter().map(Node::pid)).collect::<Result<Vec<_>>>()?;
@@ -114,7 +115,7 @@ impl Fleet {
             |(pid, before): (&u32, u64)| Ok(((cpu_microseconds(&[*pid])? - before) as f64 / 1e6, resident(*pid)?));
         let costs = pids.iter().zip(before).map(cost).collect::<Result<Vec<_>>>()?;
         let voters: Vec<_> = costs[1..].iter().map(|(cpu, memory)| format!("{cpu:.1} s and {memory:.0} MiB")).collect();
-        let note = format!("a worker {:.1} MiB; voters {}", costs[0].1 / workers, voters.join(", "));
+        let note = format!("{:.1} MiB per worker; voters {}", costs[0].1 / workers, voters.join(", "));
         Ok(Measured { value, cpu: costs[0].0 * 1e3 / workers, note, latency: None })
     }
 }

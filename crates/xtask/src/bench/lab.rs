@@ -1,4 +1,4 @@
-//! What rows measure: [`Lab`]. Nodes are started when the first row needs them, and end with the bench.
+//! The environment that benchmarks run in. Nodes start on first use and stop when the run ends.
 
 use std::{
     path::{Path, PathBuf},
@@ -17,34 +17,33 @@ use super::{
     sandbox::Sandbox,
 };
 
-/// Number of the first node, which gives its ports: a demo may go on running.
+/// Number of the first node, which determines its ports. Chosen so that a demo can keep running.
 const FIRST: u16 = 4;
 
-/// The programs that are measured with, and where nodes keep their data.
+/// The binaries to run, and the nodes' working directory.
 #[derive(Debug)]
 pub(crate) struct Programs {
-    /// Under test.
+    /// The binary under test.
     pub(crate) mesh: PathBuf,
     /// `examples/load`.
     pub(crate) load: PathBuf,
-    /// The scheduler's own bench.
+    /// The scheduler benchmark.
     pub(crate) scheduler: PathBuf,
-    /// Many workers in one process, where a row needs them.
+    /// Runs many workers in one process. Built only if a benchmark needs it.
     pub(crate) swarm: Option<PathBuf>,
-    /// Below it is all that nodes keep.
+    /// The directory for all node data.
     pub(crate) folder: PathBuf,
 }
 
-/// Nodes and how long to load them.
+/// The nodes and the benchmark parameters.
 #[derive(Debug)]
 pub(crate) struct Lab {
-    /// What it runs.
     pub(crate) programs: Programs,
-    /// How long a rate is measured, in seconds.
+    /// Duration of a throughput measurement, in seconds.
     pub(crate) seconds: u32,
-    /// How often what takes long is repeated.
+    /// Number of repetitions of slow benchmarks.
     pub(crate) repeats: u16,
-    /// Of the large cluster.
+    /// Parameters of the large cluster.
     pub(crate) workers: u32,
     pub(crate) deployments: u32,
     pub(crate) rolled: u32,
@@ -52,20 +51,20 @@ pub(crate) struct Lab {
     pub(crate) fleet: Option<Fleet>,
     node: Option<Node>,
     sandbox: Option<Sandbox>,
-    /// What the ways between two nodes carry, once it was measured: in the order of `traffic::Way`.
+    /// The cached network results, in the order of `traffic::NetworkPath`.
     pub(crate) traffic: Option<[Measured; 4]>,
 }
 
 impl Lab {
-    /// Removes what a former run left. No node runs yet.
+    /// Removes the leftovers of a previous run. Starts no node.
     ///
     /// # Errors
-    /// Where that does not go.
+    /// Fails if they cannot be removed.
     pub(crate) fn open(programs: Programs, options: &Options) -> Result<Self> {
         let Options { seconds, repeats, workers, deployments, rolled, .. } = *options;
         let folder = &programs.folder;
         node::remove(folder)?;
-        std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
+        std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
         Ok(Self {
             programs,
             seconds,
@@ -80,10 +79,10 @@ impl Lab {
         })
     }
 
-    /// Ends what runs and removes what it kept.
+    /// Stops all nodes and removes their data.
     ///
     /// # Errors
-    /// Where that does not go.
+    /// Fails if a node or its data cannot be removed.
     pub(crate) fn close(self) -> Result<()> {
         drop(self.fleet);
         if let Some(sandbox) = self.sandbox {
@@ -92,15 +91,15 @@ impl Lab {
         node::remove(&self.programs.folder)
     }
 
-    /// A node of a row's own, which does not run yet. Number 0 is the one that requests go to.
+    /// Returns a node that is not started yet. Number 0 is the node for the request benchmarks.
     pub(crate) fn spare(&self, number: u16) -> Node {
         Node::new(&self.programs.mesh, &self.programs.folder, FIRST + number)
     }
 
-    /// The node that requests go to.
+    /// Returns the node for the request benchmarks, starting it if necessary.
     ///
     /// # Errors
-    /// Where it does not start.
+    /// Fails if it does not start.
     pub(crate) fn node(&mut self) -> Result<&mut Node> {
         if self.node.is_none() {
             let mut node = self.spare(0);
@@ -111,10 +110,10 @@ impl Lab {
         self.node.as_mut().context("it was started")
     }
 
-    /// Two nodes that run pods.
+    /// Returns two nodes that can run pods, starting them if necessary.
     ///
     /// # Errors
-    /// Where they do not start: this needs root and containerd.
+    /// Fails if they do not start. They require root and containerd.
     pub(crate) fn sandbox(&mut self) -> Result<&Sandbox> {
         if self.sandbox.is_none() {
             self.sandbox = Some(Sandbox::up(&self.programs.mesh, &self.programs.folder, "bench", 2)?);
@@ -122,20 +121,20 @@ impl Lab {
         self.sandbox.as_ref().context("it was started")
     }
 
-    /// Loads the node that requests go to.
+    /// Runs a load against the node for the request benchmarks.
     ///
     /// # Errors
-    /// Where a request fails.
+    /// Fails if a request fails.
     pub(crate) fn load(&mut self, what: &str, count: u32) -> Result<Sample> {
         let node = self.node()?;
         let (server, kubeconfig, pid) = (node.server.clone(), node.ask(&["kubeconfig"])?, node.pid()?);
         self.load_at(what, count, &server, &kubeconfig, &[pid])
     }
 
-    /// Loads another server; the processor time of these processes counts.
+    /// Runs a load against `server` and measures the CPU time of `pids`.
     ///
     /// # Errors
-    /// Where a request fails.
+    /// Fails if a request fails.
     pub(crate) fn load_at(
         &self,
         what: &str,

@@ -1,5 +1,5 @@
-//! One `mesh` process on loopback: [`Node`]. Its ports follow from its number, and what it keeps is in one folder, so
-//! that another run finds the processes again by their command line ([`end_all`]).
+//! One `mesh` process on loopback. Its ports are derived from its number. All its data is in one directory, so that a
+//! later run can find its process by command line ([`stop_all`]).
 
 use std::{
     fs::{File, OpenOptions},
@@ -13,28 +13,28 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
-/// How long a node may take to be ready on a busy machine; it takes about a second on an idle one.
+/// Readiness timeout, for a busy machine. An idle one takes about a second.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long it is asked at a time; between, it is looked at whether it still runs.
+/// Timeout of each `mesh status --wait` call. Between calls, the process is checked for exit.
 const READY_SECONDS: &str = "2";
 
-/// How long a node may take to end after SIGTERM; it lets requests finish for 10 s.
+/// Time to exit after SIGTERM. A node drains requests for 10 s.
 const STOP_LIMIT: Duration = Duration::from_secs(20);
 
-/// How long a quorum may take to change on a busy machine.
+/// Timeout for a quorum change, for a busy machine.
 pub(crate) const QUORUM_LIMIT: Duration = Duration::from_secs(60);
 
-/// Between two looks at something that tells no event.
+/// Polling interval for conditions that have no notification.
 const LOOK_PERIOD: Duration = Duration::from_millis(20);
 
-/// Lines of a node's log that are shown when it fails.
+/// Number of log lines shown when a node fails.
 const SHOWN_LINES: usize = 12;
 
-/// The first node's number is 1.
+/// Base ports for the control endpoint and the API. Node numbers start at 1.
 const PORTS: (u16, u16) = (27440, 26440);
 
-/// A node: its name, folder, ports, and its process while it runs.
+/// A node's name, directory and ports, and its process while it runs.
 #[derive(Debug)]
 pub(crate) struct Node {
     /// `n1`, `n2`, ...
@@ -44,13 +44,13 @@ pub(crate) struct Node {
     number: u16,
     mesh: PathBuf,
     folder: PathBuf,
-    /// The file that makes its disk slow.
+    /// The chaos hooks file that slows its disk.
     hooks: Option<PathBuf>,
     child: Option<Child>,
 }
 
 impl Node {
-    /// A node that does not run yet; keeps its files below `folder`.
+    /// Describes a node that is not started yet, with its files under the given directory.
     pub(crate) fn new(mesh: &Path, folder: &Path, number: u16) -> Self {
         Self {
             name: format!("n{number}"),
@@ -63,10 +63,10 @@ impl Node {
         }
     }
 
-    /// The same, of which each sync takes so much longer.
+    /// Adds a delay to each of the node's disk syncs.
     ///
     /// # Errors
-    /// Where that cannot be written down for it.
+    /// Fails if the hooks file cannot be written.
     pub(crate) fn slowed(self, by: Duration) -> Result<Self> {
         let hooks = self.data_dir().with_extension("hooks");
         std::fs::write(&hooks, serde_json::json!({ "diskDelayMillis": by.as_millis() }).to_string())?;
@@ -81,10 +81,10 @@ impl Node {
         self.folder.join(format!("{}.log", self.name))
     }
 
-    /// Starts `mesh up`, or `mesh join` with the words of a line that `mesh token create` printed.
+    /// Runs `mesh up`, or the `mesh join` command that `mesh token create` printed.
     ///
     /// # Errors
-    /// Where it cannot be run.
+    /// Fails if the process cannot be started.
     pub(crate) fn start(&mut self, join: Option<&str>) -> Result<()> {
         let log = OpenOptions::new().create(true).append(true).open(self.log_path());
         let log = log.with_context(|| format!("cannot write {}", self.log_path().display()))?;
@@ -102,22 +102,22 @@ impl Node {
         for (variable, _) in std::env::vars().filter(|(name, _)| name.starts_with("MESH_")) {
             command.env_remove(variable);
         }
-        // Not in our group: a ^C at the terminal ends this command, not the nodes.
+        // Use a separate process group, so that Ctrl-C stops this command but not the nodes.
         let child = command.process_group(0).spawn().with_context(|| format!("cannot run {}", self.mesh.display()))?;
         self.child = Some(child);
         Ok(())
     }
 
-    /// Waits until the node is ready; returns what `mesh status -o json` says.
+    /// Waits until the node is ready and returns the output of `mesh status -o json`.
     ///
     /// # Errors
-    /// With the end of the node's log, where it ends instead or is not ready in time.
+    /// Fails with the end of the node's log if it exits or times out.
     pub(crate) fn ready(&mut self) -> Result<Value> {
         let deadline = Instant::now() + READY_LIMIT;
         loop {
             let answered = self.ask(&["status", "--wait", READY_SECONDS, "-o", "json"]);
             if let Some(status) = self.child.as_mut().map(Child::try_wait).transpose()?.flatten() {
-                bail!("node {} ended ({status}): {}", self.name, self.log_end());
+                bail!("node {} exited ({status}): {}", self.name, self.log_end());
             }
             match answered {
                 Ok(text) => return Ok(serde_json::from_str(&text)?),
@@ -129,10 +129,10 @@ impl Node {
         }
     }
 
-    /// Runs `mesh <arguments>` about this node; returns what it prints.
+    /// Runs `mesh <arguments>` against this node and returns its output.
     ///
     /// # Errors
-    /// With its words where it fails.
+    /// Fails with the command's standard error.
     pub(crate) fn ask(&self, arguments: &[&str]) -> Result<String> {
         let mut command = Command::new(&self.mesh);
         command.args(arguments).arg("--data-dir").arg(self.data_dir());
@@ -142,35 +142,35 @@ impl Node {
         Ok(String::from_utf8(output.stdout)?)
     }
 
-    /// `kill -9`.
+    /// Kills the node with SIGKILL.
     ///
     /// # Errors
-    /// Where it does not run.
+    /// Fails if it is not running.
     pub(crate) fn kill(&mut self) -> Result<()> {
-        let mut child = self.child.take().with_context(|| format!("{} does not run", self.name))?;
+        let mut child = self.child.take().with_context(|| format!("{} is not running", self.name))?;
         child.kill()?;
         child.wait()?;
         Ok(())
     }
 
-    /// Kills it and removes what it kept, so that another may have its number.
+    /// Kills the node and removes its data, so that its number can be reused.
     ///
     /// # Errors
-    /// Where it does not run, or its files do not go.
+    /// Fails if it is not running or its files cannot be removed.
     pub(crate) fn wipe(mut self) -> Result<()> {
         self.kill()?;
         let folder = self.data_dir();
-        // Beside it lies what would keep another from founding here: see `actors::home::note`.
+        // The marker file next to the data directory would prevent bootstrapping a new cluster here.
         let _ = std::fs::remove_file(folder.with_extension("node"));
         std::fs::remove_dir_all(&folder).with_context(|| format!("cannot remove {}", folder.display()))
     }
 
-    /// Process id.
+    /// Returns the process ID.
     ///
     /// # Errors
-    /// Where it does not run.
+    /// Fails if it is not running.
     pub(crate) fn pid(&self) -> Result<u32> {
-        self.child.as_ref().map(Child::id).with_context(|| format!("{} does not run", self.name))
+        self.child.as_ref().map(Child::id).with_context(|| format!("{} is not running", self.name))
     }
 
     fn log_end(&self) -> String {
@@ -180,10 +180,10 @@ impl Node {
     }
 }
 
-/// Waits until every one of these nodes sees all of them vote.
+/// Waits until each node sees all of them as voters.
 ///
 /// # Errors
-/// With the node that does not.
+/// Fails with the name of a node that does not.
 pub(crate) fn settled(nodes: &mut [Node]) -> Result<()> {
     let all = nodes.len();
     for node in nodes {
@@ -198,25 +198,25 @@ pub(crate) fn settled(nodes: &mut [Node]) -> Result<()> {
     Ok(())
 }
 
-/// Waits until `look` finds what it looks for; tells the last reason where it does not in time.
+/// Polls `check` until it succeeds.
 ///
 /// # Errors
-/// See above.
+/// Returns the last error after `limit`.
 pub(crate) fn eventually<T>(limit: Duration, mut look: impl FnMut() -> Result<T>) -> Result<T> {
     let deadline = Instant::now() + limit;
     loop {
         match look() {
             Ok(found) => return Ok(found),
-            Err(error) if Instant::now() >= deadline => return Err(error.context(format!("not within {limit:?}"))),
+            Err(error) if Instant::now() >= deadline => return Err(error.context(format!("timed out after {limit:?}"))),
             Err(_) => sleep(LOOK_PERIOD),
         }
     }
 }
 
-/// Ends the nodes whose files lie below `folder`, and removes what they kept.
+/// Stops the nodes whose files are under the directory, and removes it.
 ///
 /// # Errors
-/// Where a node does not end, or the folder does not go.
+/// Fails if a node does not exit or the directory cannot be removed.
 pub(crate) fn remove(folder: &Path) -> Result<()> {
     end_all(folder)?;
     match std::fs::remove_dir_all(folder) {
@@ -227,10 +227,10 @@ pub(crate) fn remove(folder: &Path) -> Result<()> {
     }
 }
 
-/// Ends every `mesh` whose data directory lies below `folder`, whoever started it.
+/// Stops every `mesh` process whose data directory is under the directory, regardless of who started it.
 ///
 /// # Errors
-/// Where one does not end.
+/// Fails if one does not exit.
 fn end_all(folder: &Path) -> Result<()> {
     let found = processes(folder)?;
     for pid in &found {
@@ -249,13 +249,13 @@ fn end_all(folder: &Path) -> Result<()> {
 fn ended(pid: u32) -> Result<()> {
     let state = File::open(format!("/proc/{pid}/stat")).and_then(std::io::read_to_string).unwrap_or_default();
     let state = state.rsplit(')').next().unwrap_or_default().trim_start().to_owned();
-    ensure!(state.is_empty() || state.starts_with('Z'), "process {pid} does not end");
+    ensure!(state.is_empty() || state.starts_with('Z'), "process {pid} has not exited");
     Ok(())
 }
 
 fn processes(folder: &Path) -> Result<Vec<u32>> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir("/proc").context("cannot look at the processes")? {
+    for entry in std::fs::read_dir("/proc").context("cannot list processes")? {
         let Ok(entry) = entry else { continue };
         let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
         let line = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
@@ -269,11 +269,11 @@ fn processes(folder: &Path) -> Result<Vec<u32>> {
     Ok(found)
 }
 
-/// The shell has `kill` built in; a machine may have no program of that name.
+/// Uses the shell's built-in `kill`, because the binary may not be installed.
 fn signal(name: &str, pid: u32) -> Result<()> {
     let status =
         Command::new("sh").args(["-c", "kill -s \"$0\" \"$1\" 2> /dev/null", name, &pid.to_string()]).status()?;
-    // It may have ended meanwhile; whether it has is looked at by the caller.
+    // The process may have exited already. The caller checks that.
     let _ = status;
     Ok(())
 }
@@ -283,16 +283,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_that_is_gone_has_ended_and_a_running_one_has_not() {
+    fn detects_process_exit() {
         let mut child = Command::new("sleep").arg("60").spawn().expect("sleep runs");
         assert!(ended(child.id()).is_err());
         signal("KILL", child.id()).expect("signalled");
-        child.wait().expect("it ended");
+        child.wait().expect("it exited");
         assert!(ended(child.id()).is_ok());
     }
 
     #[test]
-    fn no_foreign_process_is_ours() {
-        assert!(processes(Path::new("/no/such/folder")).expect("processes are seen").is_empty());
+    fn ignores_unrelated_processes() {
+        assert!(processes(Path::new("/no/such/folder")).expect("processes can be listed").is_empty());
     }
 }

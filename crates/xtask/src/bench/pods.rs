@@ -1,4 +1,4 @@
-//! How long a pod takes to run, beside what containerd's own client takes for a container of the same image.
+//! Measures pod startup time, and for comparison the time that `ctr` takes for a container of the same image.
 
 use std::{path::Path, process::Command, time::Instant};
 
@@ -11,16 +11,16 @@ use super::{
     sample::{Sample, cpu_microseconds, ticks},
 };
 
-/// Containers, one after the other, for each repeat.
+/// Sequential containers per repetition.
 const PODS: u32 = 4;
 
-/// containerd's namespace for containers that are not ours.
+/// The containerd namespace for the `ctr` containers.
 const NAMESPACE: &str = "bench";
 
-/// Where the processor time of ended children stands behind the name in `/proc/PID/stat`.
+/// Index of the exited children's CPU time in `/proc/PID/stat`, counted after the process name.
 pub(super) const CHILDREN: usize = 13;
 
-/// Pods through the API, scheduler included. Processor time is that of `mesh`, its data plane and containerd.
+/// Starts pods through the API, including scheduling. CPU time covers `mesh`, its data plane and containerd.
 pub(crate) fn run(lab: &mut Lab, load: &str) -> Result<Measured> {
     let count = PODS * u32::from(lab.repeats);
     let sandbox = lab.sandbox()?;
@@ -30,7 +30,7 @@ pub(crate) fn run(lab: &mut Lab, load: &str) -> Result<Measured> {
     Ok(Measured::time(&lab.load_at(load, count, &server, &kubeconfig, &pids)?))
 }
 
-/// `ctr run`. Processor time is that of `ctr` and containerd.
+/// Runs `ctr run`. CPU time covers `ctr` and containerd.
 pub(crate) fn ctr(lab: &mut Lab) -> Result<Measured> {
     let count = PODS * u32::from(lab.repeats);
     let sandbox = lab.sandbox()?;
@@ -38,7 +38,7 @@ pub(crate) fn ctr(lab: &mut Lab) -> Result<Measured> {
     let archive = sandbox.archive.display().to_string();
     ask(&socket, &["images", "import", &archive])?;
     let (began, mut cpu, mut latencies) = (Instant::now(), 0, Vec::new());
-    // The first is not counted: it warms what all others use.
+    // The first run is a warm-up and is not counted.
     for number in 0..=count {
         let name = format!("bench-{number}");
         let taken = || Ok::<_, anyhow::Error>(cpu_microseconds(&[containerd])? + ticks("self", CHILDREN)?);

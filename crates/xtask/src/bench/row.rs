@@ -1,58 +1,58 @@
-//! What is measured and how it is shown: [`Row`] and [`Measured`].
+//! The definition of a benchmark, and the formatting of its result.
 
 use anyhow::Result;
 use serde::Serialize;
 
 use super::{lab::Lab, sample::Sample};
 
-/// One thing to measure; `rows.rs` has them all.
+/// One benchmark. `rows.rs` lists them all.
 #[derive(Debug)]
 pub(crate) struct Row {
-    /// What `--only` calls it.
+    /// The name for `--only`.
     pub(crate) name: &'static str,
-    /// What it measures, in a few words.
+    /// A short description.
     pub(crate) what: &'static str,
     /// Unit of its value.
     pub(crate) unit: &'static str,
-    /// Unit of the processor time it takes.
+    /// Unit of its CPU time.
     pub(crate) cpu_unit: &'static str,
-    /// What it is compared with: a value, and processor time where that is known.
+    /// The reference value, and the reference CPU time if known.
     pub(crate) reference: Option<(f64, Option<f64>)>,
-    /// Measures it.
+    /// Runs the benchmark.
     pub(crate) run: fn(&mut Lab) -> Result<Measured>,
 }
 
-/// What came of a row.
+/// A benchmark's result.
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Measured {
-    /// In the row's unit.
+    /// The result in the benchmark's unit.
     pub(crate) value: f64,
-    /// Milliseconds of the middle operation and of the slowest in a hundred.
+    /// The p50 and p99 latency in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) latency: Option<[f64; 2]>,
-    /// Processor time, in the row's unit for it.
+    /// CPU time in the benchmark's CPU unit.
     pub(crate) cpu: f64,
-    /// What else there is to tell.
+    /// Additional details.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) note: String,
 }
 
 impl Measured {
-    /// Operations a second; microseconds of processor time for each.
+    /// Reports operations per second, and microseconds of CPU time per operation.
     pub(crate) fn rate(sample: &Sample) -> Self {
         let value = sample.operations as f64 / sample.seconds;
         Self { value, latency: Some([sample.p50, sample.p99]), cpu: sample.cpu, note: String::new() }
     }
 
-    /// Milliseconds of the middle operation; milliseconds of processor time for each.
+    /// Reports the median latency and the CPU time per operation, both in milliseconds.
     pub(crate) fn time(sample: &Sample) -> Self {
         let note = format!("{} runs", sample.operations);
         Self { value: sample.p50, latency: Some([sample.p50, sample.p99]), cpu: sample.cpu / 1e3, note }
     }
 }
 
-/// Prints the table's head.
+/// Prints the table header.
 pub(crate) fn print_head() {
     println!(
         "{:<16} {:<36} {:>15} {:>8} {:>8} {:>15} {:>23} {:>5}",
@@ -61,7 +61,7 @@ pub(crate) fn print_head() {
 }
 
 impl Row {
-    /// Prints what came of it; `load` is the machine's load average before.
+    /// Prints a result. `load` is the machine's load average before the run.
     pub(crate) fn print(&self, measured: &Measured, load: f64) {
         let [p50, p99] =
             measured.latency.map_or_else(Default::default, |latency| latency.map(|time| format!("{time:.2}")));
@@ -77,7 +77,7 @@ impl Row {
         );
     }
 
-    /// The same for programs.
+    /// Formats a result as JSON.
     pub(crate) fn json(&self, measured: &Measured, load: f64) -> serde_json::Value {
         let reference = self.reference.map(|(value, cpu)| serde_json::json!({ "value": value, "cpu": cpu }));
         serde_json::json!({
@@ -87,7 +87,7 @@ impl Row {
     }
 }
 
-/// Three digits or all before the point.
+/// Formats with three significant digits, or as an integer if it has more.
 fn short(value: f64) -> String {
     let digits = match value {
         value if value >= 100.0 => 0,

@@ -1,7 +1,7 @@
-//! Everything that is measured: [`ROWS`].
+//! The list of benchmarks.
 //!
-//! References were taken on the size of machine that CI has (2 cores), quiet, with TLS and fsync on: kube-apiserver 1.36 with etcd and
-//! kube-scheduler. Their memory is that of all of the control plane's processes together.
+//! The reference values are for kube-apiserver 1.36 with etcd and kube-scheduler, with TLS and fsync enabled, on an
+//! idle machine of CI's size (2 cores). Reference memory is the total of all control plane processes.
 
 use super::{
     costs, crowds, death,
@@ -13,20 +13,20 @@ use super::{
     traffic::{self, Way},
 };
 
-/// Units of processor time.
+/// Units of CPU time.
 const MICROSECONDS: &str = "us";
 const MILLISECONDS: &str = "ms";
 
-/// Units of a value and of its processor time.
+/// Units of a value and of its CPU time.
 const TRAFFIC: [&str; 2] = ["Gbit/s", "s/GB"];
 const FLEET: [&str; 2] = ["s", "ms/worker"];
 
-/// All rows, in the order they are run.
+/// All benchmarks, in execution order.
 pub(crate) const ROWS: &[Row] = &[
     request("create-1", "create, 1 client", Some((718.0, None)), |lab| rate(lab, "create", 1)),
     request("create-16", "create, 16 clients", Some((2013.0, None)), |lab| rate(lab, "create", 16)),
     request("create-64", "create, 64 clients", Some((2261.0, Some(758.0))), |lab| rate(lab, "create", 64)),
-    request("create-custom-16", "create of a custom kind, 16 clients", None, |lab| rate(lab, "create-custom", 16)),
+    request("create-custom-16", "create custom resource, 16 clients", None, |lab| rate(lab, "create-custom", 16)),
     request("get-64", "get, 64 clients", Some((4950.0, Some(318.0))), |lab| rate(lab, "get", 64)),
     request("patch-16", "merge patch, 16 clients", Some((1574.0, Some(1121.0))), |lab| rate(lab, "patch", 16)),
     time("list", "list of 5,000, 7 MB", Some((85.0, Some(113.0))), |lab| Ok(Measured::time(&lab.load("list", 10)?))),
@@ -44,8 +44,8 @@ pub(crate) const ROWS: &[Row] = &[
     request("crowd-watchers", "events to 10,000 watchers", None, crowds::watchers),
     own("crowd-stalled", "added by 100 stalled watchers", ["MiB", "ms"], |lab| crowds::peak(lab, "crowd-stalled")),
     own("crowd-lists", "added by 100 lists of 25 MB at once", ["MiB", "ms"], |lab| crowds::peak(lab, "crowd-lists")),
-    own("memory-state", "state in memory, beside its JSON", ["times", "us/create"], crowds::state),
-    request("schedule", "placed with affinity and spreading", None, costs::scheduler_alone),
+    own("memory-state", "memory per object / its JSON size", ["times", "us/create"], crowds::state),
+    request("schedule", "scheduling with affinity and spread", None, costs::scheduler_alone),
     request("schedule-api", "2,000 pods bound through the API", Some((477.0, None)), costs::scheduler),
     Row {
         name: "idle-control",
@@ -63,26 +63,26 @@ pub(crate) const ROWS: &[Row] = &[
         reference: None,
         run: |lab| costs::idle(lab, "dataplane"),
     },
-    own("rest-50", "a node at rest, 50 pods, all on", ["MiB", "ms/s"], |lab| rest::run(lab, 50)),
-    own("rest-17", "the same with 17 pods", ["MiB", "ms/s"], |lab| rest::run(lab, 17)),
-    time("start-new", "start to ready, a new cluster", Some((2000.0, None)), times::founded),
+    own("rest-50", "idle node, 50 pods, all features", ["MiB", "ms/s"], |lab| rest::run(lab, 50)),
+    own("rest-17", "idle node, 17 pods, all features", ["MiB", "ms/s"], |lab| rest::run(lab, 17)),
+    time("start-new", "start to ready, new cluster", Some((2000.0, None)), times::founded),
     time("start-again", "start to ready, after a kill", Some((2000.0, None)), times::restarted),
-    time("join", "start of a joining node to ready", None, times::joined),
-    time("pod", "create of a pod to Running", None, |lab| pods::run(lab, "pods")),
-    time("pod-stream", "the same, ten a second", None, |lab| pods::run(lab, "pods-stream")),
+    time("join", "join to ready", None, times::joined),
+    time("pod", "pod create to Running", None, |lab| pods::run(lab, "pods")),
+    time("pod-stream", "pod create to Running, 10 per second", None, |lab| pods::run(lab, "pods-stream")),
     time("ctr", "ctr run of the same image", None, pods::ctr),
     time("failover", "leader killed to next write", None, times::failover),
-    time("failover-slow", "the same, each sync 26 ms slower", None, times::failover_slowly),
-    time("dead-machine", "power lost to out of Services", None, death::run),
+    time("failover-slow", "failover with 26 ms slower fsync", None, times::failover_slowly),
+    time("dead-machine", "power loss to endpoint removal", None, death::run),
     own("net-pods", "pod to pod on another node, TCP", TRAFFIC, |lab| traffic::on(lab, Way::Pods)),
-    own("net-wireguard", "the same by wireguard-go, node to node", TRAFFIC, |lab| traffic::on(lab, Way::WireGuard)),
-    own("net-veth", "the same by plain veth and bridge", TRAFFIC, |lab| traffic::on(lab, Way::Veth)),
+    own("net-wireguard", "node to node via wireguard-go, TCP", TRAFFIC, |lab| traffic::on(lab, Way::WireGuard)),
+    own("net-veth", "node to node via veth and bridge", TRAFFIC, |lab| traffic::on(lab, Way::Veth)),
     own("net-lossy", "pod to pod at 1 % loss", TRAFFIC, |lab| traffic::on(lab, Way::Lossy)),
     own("fleet-join", "workers join, 200 at once", FLEET, |lab| fleet::stage(lab, Stage::Join)),
     own("fleet-deploy", "Deployments and Services, to ready", FLEET, |lab| fleet::stage(lab, Stage::Deploy)),
-    own("fleet-rest", "a minute of rest", FLEET, |lab| fleet::stage(lab, Stage::Rest)),
+    own("fleet-rest", "one minute idle", FLEET, |lab| fleet::stage(lab, Stage::Rest)),
     own("fleet-roll", "rolling update", FLEET, |lab| fleet::stage(lab, Stage::Roll)),
-    own("fleet-lose", "a third lost, to no ready endpoint", FLEET, |lab| fleet::stage(lab, Stage::Lose)),
+    own("fleet-lose", "1/3 killed, to endpoint removal", FLEET, |lab| fleet::stage(lab, Stage::Lose)),
     own("fleet-failover", "leader killed to next write", FLEET, |lab| fleet::stage(lab, Stage::Failover)),
 ];
 
@@ -104,7 +104,7 @@ const fn time(
     Row { name, what, unit: "ms", cpu_unit: MILLISECONDS, reference, run }
 }
 
-/// One without a reference.
+/// Defines a benchmark without a reference value.
 const fn own(
     name: &'static str,
     what: &'static str,
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_row_has_a_name_of_its_own() {
+    fn benchmark_names_are_unique() {
         let names: std::collections::BTreeSet<_> = ROWS.iter().map(|row| row.name).collect();
         assert_eq!(names.len(), ROWS.len());
     }

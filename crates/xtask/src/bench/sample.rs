@@ -1,37 +1,37 @@
-//! What a run of operations took, in time and in processor time: [`Sample`]. Compiled into `cargo xtask bench` and into the
-//! load it starts, which prints one as JSON.
+//! The elapsed and CPU time of a series of operations. Compiled into both `cargo xtask bench` and the load generator,
+//! which prints a [`Sample`] as JSON.
 
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
-/// Microseconds in one tick of `/proc/PID/stat`: Linux tells user space 100 ticks a second on every machine.
+/// Microseconds per tick in `/proc/PID/stat`. Linux always reports 100 ticks per second to user space.
 const TICK_MICROSECONDS: u64 = 10_000;
 
-/// Where `utime` and `stime` stand behind the name in `/proc/PID/stat`.
+/// Index of `utime`, which `stime` follows, in `/proc/PID/stat`, counted after the process name.
 const OWN: usize = 11;
 
-/// What many operations of one kind took.
+/// Statistics for a series of operations.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct Sample {
-    /// How many.
+    /// The number of operations.
     pub(crate) operations: u64,
-    /// From the first one's start to the last one's end.
+    /// The total elapsed time.
     pub(crate) seconds: f64,
-    /// Milliseconds that the middle one took.
+    /// The median latency in milliseconds.
     pub(crate) p50: f64,
-    /// Milliseconds that one of a hundred took longer than; the slowest of fewer.
+    /// The 99th percentile latency in milliseconds, or the maximum of fewer than 100 operations.
     pub(crate) p99: f64,
-    /// Processor time of the processes that served, in microseconds for each operation.
+    /// The servers' CPU time per operation, in microseconds.
     pub(crate) cpu: f64,
-    /// Bytes of one answer, where that matters.
+    /// The size of one response in bytes, if relevant.
     pub(crate) bytes: usize,
 }
 
 impl Sample {
-    /// Sums up. `cpu` is in microseconds, for all of them.
+    /// Computes the statistics. `cpu` is the total in microseconds.
     pub(crate) fn new(operations: u64, mut latencies: Vec<Duration>, elapsed: Duration, cpu: u64) -> Self {
         latencies.sort_unstable();
         let at = |percent: usize| {
@@ -43,19 +43,19 @@ impl Sample {
     }
 }
 
-/// Processor time that these processes have taken, user and system, in microseconds.
+/// Returns the user and system CPU time of these processes, in microseconds.
 ///
 /// # Errors
-/// Where one is gone.
+/// Fails if one has exited.
 pub(crate) fn cpu_microseconds(pids: &[u32]) -> Result<u64> {
     pids.iter().map(|pid| ticks(&pid.to_string(), OWN)).sum()
 }
 
-/// Two neighbouring counters of `/proc/PROCESS/stat`, added up, in microseconds.
+/// Returns the sum of two adjacent counters in `/proc/PROCESS/stat`, in microseconds.
 pub(crate) fn ticks(process: &str, place: usize) -> Result<u64> {
     let path = format!("/proc/{process}/stat");
-    let stat = std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}: it has ended"))?;
-    // The name before the last parenthesis may hold anything.
+    let stat = std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}: the process has exited"))?;
+    // The process name, which ends at the last parenthesis, may contain any character.
     let after = stat.rsplit(')').next().unwrap_or_default();
     let ticks = after.split_whitespace().skip(place).take(2).filter_map(|word| word.parse::<u64>().ok());
     Ok(ticks.sum::<u64>() * TICK_MICROSECONDS)

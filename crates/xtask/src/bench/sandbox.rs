@@ -1,4 +1,4 @@
-//! Nodes of `mesh dev` that run pods: [`Sandbox`].
+//! A `mesh dev` cluster whose nodes can run pods.
 
 use std::{
     path::{Path, PathBuf},
@@ -18,11 +18,11 @@ use crate::{kubectl, system, test::PACKAGES};
 /// The image that pods run.
 pub(crate) const IMAGE: &str = "mesh.test/busybox:1";
 
-/// Where `mesh dev` keeps what lasts, and what a reboot ends.
+/// The persistent and runtime directories of `mesh dev`.
 const HOME: &str = "/var/lib/mesh-dev";
 const RUN: &str = "/run/mesh-dev";
 
-/// Some nodes: `node-1`, `node-2`, ...
+/// A cluster with the nodes `node-1`, `node-2` and so on.
 #[derive(Debug)]
 pub(crate) struct Sandbox {
     mesh: PathBuf,
@@ -33,10 +33,10 @@ pub(crate) struct Sandbox {
 }
 
 impl Sandbox {
-    /// Starts so many of them and imports the image.
+    /// Starts the nodes and imports the image.
     ///
     /// # Errors
-    /// Where we are not root, or a node does not start.
+    /// Fails without root privileges or if a node does not start.
     pub(crate) fn up(mesh: &Path, folder: &Path, name: &'static str, nodes: usize) -> Result<Self> {
         ensure!(system::is_root(), "nodes with pods need network namespaces and containerd: run this as root");
         system::install(PACKAGES)?;
@@ -51,33 +51,33 @@ impl Sandbox {
         Ok(sandbox)
     }
 
-    /// Removes every trace.
+    /// Stops the nodes and removes all their data.
     ///
     /// # Errors
-    /// Where that does not go.
+    /// Fails if `mesh dev down` fails.
     pub(crate) fn down(&self) -> Result<()> {
         self.dev(&["down"]).map(drop)
     }
 
-    /// Runs a command of `mesh dev` on these nodes.
+    /// Runs a `mesh dev` command on this cluster.
     pub(crate) fn dev(&self, arguments: &[&str]) -> Result<String> {
         said(Command::new(&self.mesh).arg("dev").args(arguments).args(["--name", self.name]))
     }
 
-    /// The same for `mesh chaos`.
+    /// Runs a `mesh chaos` command on this cluster.
     pub(crate) fn chaos(&self, arguments: &[&str]) -> Result<String> {
         said(Command::new(&self.mesh).arg("chaos").args(arguments).args(["--name", self.name]))
     }
 
-    /// The administrator's kubeconfig, which names the first node.
+    /// Returns the administrator's kubeconfig for the first node.
     ///
     /// # Errors
-    /// Where there is none.
+    /// Fails if there is none.
     pub(crate) fn kubeconfig(&self) -> Result<String> {
         self.dev(&["kubeconfig", "node-1"])
     }
 
-    /// Runs kubectl as the administrator; returns what it printed.
+    /// Runs kubectl as the administrator and returns its output.
     pub(crate) fn kubectl(&self, arguments: &[&str]) -> Result<String> {
         let config = self.folder.join("sandbox.kubeconfig");
         std::fs::write(&config, self.kubeconfig()?)?;
@@ -94,32 +94,32 @@ impl Sandbox {
         self.kubectl(&["wait", "-A", "--for=condition=Available", "deployment", "--all", "--timeout=300s"]).map(drop)
     }
 
-    /// The first node's API server.
+    /// Returns the URL of the first node's API server.
     ///
     /// # Errors
-    /// Where the nodes do not tell.
+    /// Fails if the node's address is unknown.
     pub(crate) fn server(&self) -> Result<String> {
         Ok(format!("https://{}:6443", self.address(1)?))
     }
 
-    /// A node's address; nodes count from 1.
+    /// Returns a node's address. Nodes are numbered from 1.
     ///
     /// # Errors
-    /// Where there is no such node.
+    /// Fails if there is no such node.
     pub(crate) fn address(&self, node: usize) -> Result<String> {
         let status = self.status()?;
         let address = status["nodes"][node - 1]["address"].as_str();
         Ok(address.with_context(|| format!("node-{node} has no address"))?.to_owned())
     }
 
-    /// Process id of `mesh`, `dataplane` or `containerd` of a node.
+    /// Returns the process ID of a node's `mesh`, `dataplane` or `containerd`.
     ///
     /// # Errors
-    /// Where it does not run.
+    /// Fails if it is not running.
     pub(crate) fn pid(&self, node: usize, part: &str) -> Result<u32> {
         let status = self.status()?;
         let pid = status["nodes"][node - 1]["pids"][part].as_u64();
-        Ok(pid.with_context(|| format!("{part} of node-{node} does not run"))?.try_into()?)
+        Ok(pid.with_context(|| format!("{part} of node-{node} is not running"))?.try_into()?)
     }
 
     fn status(&self) -> Result<Value> {
@@ -131,15 +131,15 @@ impl Sandbox {
         Path::new(RUN).join(self.name).join("node-1/containerd.sock")
     }
 
-    /// The file that stands for a node's network namespace.
+    /// Returns the path of a node's network namespace.
     pub(crate) fn namespace(&self, node: usize) -> PathBuf {
         Path::new("/run/netns").join(format!("mesh-{}-node-{node}", self.name))
     }
 
-    /// The same for the only pod on a node; those of pods deleted before take a moment to go.
+    /// Returns the network namespace of the only pod on a node. Waits for deleted pods to disappear.
     ///
     /// # Errors
-    /// Where there is none, or more than one for long.
+    /// Fails if the node does not have exactly one pod in time.
     pub(crate) fn pod_namespace(&self, node: usize) -> Result<PathBuf> {
         let folder = Path::new(RUN).join(self.name).join(format!("node-{node}")).join("mesh/netns");
         eventually(QUORUM_LIMIT, || {

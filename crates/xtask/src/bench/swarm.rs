@@ -1,4 +1,4 @@
-//! A process with many workers in it (`actors/examples/swarm`). Main type: [`Swarm`].
+//! A process that runs many workers (`actors/examples/swarm`).
 
 use std::{
     fs::File,
@@ -11,11 +11,12 @@ use anyhow::{Context, Result, ensure};
 
 use super::{lab::Programs, said};
 
-/// Runs a program a little behind others: on machines of their own, workers would take no processor from voters, nor wait for it. And without rights: volumes are
-/// folders then, where one kernel would have the mounts of a thousand.
+/// Arguments to `nice` that lower the priority and drop capabilities. On separate machines, workers would not compete
+/// with voters for CPU. Without capabilities, volumes are plain directories, so one kernel does not hold the mounts of
+/// a thousand nodes.
 const APART: [&str; 5] = ["-n", "2", "setpriv", "--bounding-set=-all", "--inh-caps=-all"];
 
-/// Dropped, it is killed.
+/// The process is killed on drop.
 #[derive(Debug)]
 pub(crate) struct Swarm {
     child: Child,
@@ -23,10 +24,11 @@ pub(crate) struct Swarm {
 }
 
 impl Swarm {
-    /// With one worker. `line`: what `mesh token create` printed; `first`: the number of its first worker.
+    /// Starts the process with one worker. `line` is the output of `mesh token create`, and `first` is the first
+    /// worker's number.
     pub(crate) fn start(programs: &Programs, line: &str, first: u32) -> Result<Self> {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let ["mesh", "join", address, .., "--token", token] = words[..] else { anyhow::bail!("no line to join by") };
+        let ["mesh", "join", address, .., "--token", token] = words[..] else { anyhow::bail!("cannot parse the join command") };
         let log = programs.folder.join(format!("swarm-{first}.log"));
         let mut command = Command::new("nice");
         command.args(APART).arg(programs.swarm.as_ref().context("the swarm was not built")?);
@@ -38,25 +40,25 @@ impl Swarm {
         Ok(swarm)
     }
 
-    /// A worker with a machine of its own shows that it lives however much it has to do: that thread is not behind others.
+    /// Restores the heartbeat thread's priority. A worker on its own machine sends heartbeats however busy it is.
     fn hurry_signs_of_life(&self) -> Result<()> {
         let mut threads = std::fs::read_dir(format!("/proc/{}/task", self.pid()))?.flatten();
         let is_urgent = |name: String| name.trim() == "urgent";
         let thread = threads.find(|thread| std::fs::read_to_string(thread.path().join("comm")).is_ok_and(is_urgent));
-        let thread = thread.context("the swarm has no thread for signs of life")?.file_name();
+        let thread = thread.context("the swarm has no heartbeat thread")?.file_name();
         said(Command::new("renice").args(["-n", "0", "-p"]).arg(thread)).map(drop)
     }
 
-    /// Has workers join, 200 at once, until it has so many.
+    /// Joins workers, 200 at a time, until there are `workers`.
     pub(crate) fn grow(&mut self, workers: u32) -> Result<()> {
-        writeln!(self.child.stdin.as_mut().context("it has an input")?, "{workers}")?;
+        writeln!(self.child.stdin.as_mut().context("stdin is not piped")?, "{workers}")?;
         let mut answer = String::new();
-        BufReader::new(self.child.stdout.as_mut().context("it has an output")?).read_line(&mut answer)?;
-        ensure!(!answer.is_empty(), "the swarm ended: {}", self.last_words()?);
+        BufReader::new(self.child.stdout.as_mut().context("stdout is not piped")?).read_line(&mut answer)?;
+        ensure!(!answer.is_empty(), "the swarm exited: {}", self.last_words()?);
         Ok(())
     }
 
-    /// How often one of its workers gave up joining, and was started again.
+    /// Returns how many times a worker gave up joining and was restarted.
     pub(crate) fn restarts(&self) -> Result<usize> {
         Ok(std::fs::read_to_string(&self.log)?.matches("starts again").count())
     }
@@ -74,7 +76,7 @@ impl Swarm {
 
 impl Drop for Swarm {
     fn drop(&mut self) {
-        // It may have ended already.
+        // It may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

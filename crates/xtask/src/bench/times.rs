@@ -1,4 +1,4 @@
-//! How long a node takes to be of use: started, joined, and after the leader was killed.
+//! Measures the time until a node is usable after a start, a join or a leader failure.
 
 use std::time::{Duration, Instant};
 
@@ -11,25 +11,25 @@ use super::{
     sample::{Sample, cpu_microseconds},
 };
 
-/// Number of the first node of these rows.
+/// Number of the first node for these benchmarks.
 const FIRST: u16 = 2;
 
-/// Nodes that agree when the leader is killed.
+/// Number of voters in the failover benchmarks.
 const VOTERS: u16 = 3;
 
 /// Nodes that join one cluster.
 const JOINERS: u16 = 2;
 
-/// Most kills for a repeat: kills are what percentiles are wanted of.
+/// Kills per repetition. Percentiles need more samples.
 const KILLS: u16 = 4;
 
-/// What a slow disk adds to each sync.
+/// The delay that a slow disk adds to each sync.
 const SLOW_SYNC: Duration = Duration::from_millis(26);
 
 /// Writes before a kill.
 const WRITES: u32 = 20;
 
-/// New clusters of one node.
+/// Measures bootstrapping single-node clusters.
 pub(crate) fn founded(lab: &mut Lab) -> Result<Measured> {
     repeat(lab.repeats, || {
         let mut node = lab.spare(FIRST);
@@ -39,7 +39,7 @@ pub(crate) fn founded(lab: &mut Lab) -> Result<Measured> {
     })
 }
 
-/// The same node again and again, after `kill -9`.
+/// Measures repeated restarts of one node after `kill -9`.
 pub(crate) fn restarted(lab: &mut Lab) -> Result<Measured> {
     let mut node = lab.spare(FIRST);
     start(&mut node, None)?;
@@ -51,7 +51,7 @@ pub(crate) fn restarted(lab: &mut Lab) -> Result<Measured> {
     Ok(measured)
 }
 
-/// Nodes that join a young cluster.
+/// Measures nodes joining a new cluster.
 pub(crate) fn joined(lab: &mut Lab) -> Result<Measured> {
     repeat(lab.repeats.div_ceil(JOINERS), || {
         let mut nodes = vec![lab.spare(FIRST)];
@@ -68,12 +68,12 @@ pub(crate) fn joined(lab: &mut Lab) -> Result<Measured> {
     })
 }
 
-/// The leader of three is killed, and another node asked to write.
+/// Kills the leader of three voters and writes through another node.
 pub(crate) fn failover(lab: &mut Lab) -> Result<Measured> {
     kill_leaders(lab, voters(lab)?)
 }
 
-/// The same where every sync is as slow as the slowest of a hundred on a virtual machine's disk.
+/// Like [`failover`], with every sync as slow as the p99 of a virtual machine's disk.
 pub(crate) fn failover_slowly(lab: &mut Lab) -> Result<Measured> {
     let nodes = spares(lab).map(|node| node.slowed(SLOW_SYNC)).collect::<Result<_>>()?;
     kill_leaders(lab, cluster(nodes)?)
@@ -85,7 +85,7 @@ fn kill_leaders(lab: &Lab, mut nodes: Vec<Node>) -> Result<Measured> {
     Ok(measured)
 }
 
-/// A new cluster of three that vote.
+/// Starts a new cluster of three voters.
 pub(super) fn voters(lab: &Lab) -> Result<Vec<Node>> {
     cluster(spares(lab).collect())
 }
@@ -104,14 +104,14 @@ fn cluster(mut nodes: Vec<Node>) -> Result<Vec<Node>> {
     Ok(nodes)
 }
 
-/// Kills their leader and starts it again; the time until the next write, and the processor time it took.
+/// Kills the leader and restarts it. Returns the time until the next successful write, and the CPU time used.
 pub(super) fn gap(lab: &Lab, nodes: &mut [Node]) -> Result<(Duration, u64)> {
     node::settled(nodes)?;
     let status = nodes[0].ready()?;
     let leader = nodes.iter().position(|node| status["leader"] == *node.name).context("there is no leader")?;
     let all = nodes.len();
     let pids = (0..all).map(|turn| nodes[(leader + turn) % all].pid()).collect::<Result<Vec<_>>>()?;
-    // The leader first; the node that is asked is the next.
+    // The PIDs start with the leader. Writes go to the next node.
     let other = &nodes[(leader + 1) % all];
     let sample = lab.load_at("failover", WRITES, &other.server, &other.ask(&["kubeconfig"])?, &pids)?;
     let leader = &mut nodes[leader];
@@ -120,7 +120,7 @@ pub(super) fn gap(lab: &Lab, nodes: &mut [Node]) -> Result<(Duration, u64)> {
     Ok((Duration::from_secs_f64(sample.seconds), sample.cpu as u64))
 }
 
-/// Starts a node; the time until it is ready, and the processor time it took.
+/// Starts a node. Returns the time until it is ready, and the CPU time used.
 fn start(node: &mut Node, join: Option<&str>) -> Result<(Duration, u64)> {
     let began = Instant::now();
     node.start(join)?;
@@ -128,7 +128,7 @@ fn start(node: &mut Node, join: Option<&str>) -> Result<(Duration, u64)> {
     Ok((began.elapsed(), cpu_microseconds(&[node.pid()?])?))
 }
 
-/// Times and processor times of so many runs, summed up.
+/// Repeats `run` and aggregates the elapsed and CPU times.
 pub(super) fn repeat(times: u16, mut run: impl FnMut() -> Result<Vec<(Duration, u64)>>) -> Result<Measured> {
     let (began, mut all) = (Instant::now(), Vec::new());
     for _ in 0..times {

@@ -1,7 +1,8 @@
-//! What goes from a pod to a pod on another node, and what it costs, beside the nodes' own veths and a tunnel of `wireguard-go`. Load: iperf3;
-//! meanwhile `ping` asks how long a packet takes.
+//! Measures throughput and CPU cost between pods on different nodes, compared with the nodes' plain veths and a
+//! `wireguard-go` tunnel. iperf3 generates the load while `ping` measures latency.
 //!
-//! All are measured in turns within one run, so that a neighbour who computes slows them alike: look at the ratios.
+//! The paths are measured in alternation within one run, so that other load on the machine affects them equally.
+//! Compare the ratios.
 
 use std::{
     path::{Path, PathBuf},
@@ -25,40 +26,40 @@ use crate::system::{self, Need};
 
 const NEEDED: &[Need] = &[
     Need { program: "iperf3", package: "iperf3", reason: "measures traffic" },
-    Need { program: "ping", package: "iputils-ping", reason: "measures how long packets take" },
+    Need { program: "ping", package: "iputils-ping", reason: "measures latency" },
 ];
 
-/// Turns, of which the middle one counts.
+/// Rounds per path. The median is reported.
 const TURNS: usize = 3;
 
-/// Seconds between two pings: several within a burst, and no load.
+/// Ping interval in seconds. Short enough to sample bursts without adding load.
 const PING_PERIOD: &str = "0.01";
 
-/// How long a server may take to listen, looked at so often: it tells no event.
+/// Polling limits for the iperf3 server, which does not signal when it listens.
 const LISTEN_TRIES: usize = 100;
 const LISTEN_PERIOD: Duration = Duration::from_millis(50);
 
-/// A way from one node to another.
+/// A network path between two nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
-    /// From pod to pod, through the data planes.
+    /// Pod to pod, through the overlay.
     Pods,
-    /// From node to node, through `wireguard-go` as Debian has it.
+    /// Node to node, through Debian's `wireguard-go`.
     WireGuard,
-    /// From node to node.
+    /// Node to node, directly.
     Veth,
-    /// As the first, where packets are lost.
+    /// Pod to pod, with packet loss.
     Lossy,
 }
 
-/// Where it begins and ends, and whose processor time belongs to it.
+/// The ends of a path, and the forwarding processes whose CPU time counts towards it.
 struct Ends {
     namespaces: [PathBuf; 2],
     address: String,
     between: Vec<u32>,
 }
 
-/// One turn.
+/// The result of one round.
 struct Turn {
     gigabits: f64,
     cpu: f64,
@@ -66,7 +67,7 @@ struct Turn {
     pings: Vec<Duration>,
 }
 
-/// What a way carries; the first question measures all.
+/// Returns a path's result. The first call measures all paths.
 pub(crate) fn on(lab: &mut Lab, way: Way) -> Result<Measured> {
     if lab.traffic.is_none() {
         lab.traffic = Some(in_turns(lab)?);
@@ -96,7 +97,8 @@ fn in_turns(lab: &mut Lab) -> Result<[Measured; 4]> {
     Ok([pods, through, plain.clone(), lossy].map(|measured| beside(&plain, measured)))
 }
 
-/// From pod to pod where one in a hundred of the nodes' packets is lost; beside it with the congestion control that most machines have.
+/// Measures pod-to-pod traffic with 1% loss between the nodes, and again with the common default congestion control
+/// (cubic).
 fn lossy(sandbox: &Sandbox, pods: &Ends, seconds: u32) -> Result<Measured> {
     sandbox.chaos(&["loss", "node-2", "--percent", "1"])?;
     let turn = |_| Ok((measure(pods, seconds, &[])?, measure(pods, seconds, &["-C", "cubic"])?));
@@ -114,20 +116,20 @@ fn middle(turns: &[Turn], of: impl Fn(&Turn) -> f64) -> f64 {
 
 fn sum_up(turns: Vec<Turn>) -> Measured {
     let (value, cpu) = (middle(&turns, |turn| turn.gigabits), middle(&turns, |turn| turn.cpu));
-    let note = format!("between the ends {:.2} s/GB", middle(&turns, |turn| turn.between));
+    let note = format!("forwarding {:.2} s/GB", middle(&turns, |turn| turn.between));
     let pings: Vec<Duration> = turns.into_iter().flat_map(|turn| turn.pings).collect();
     let sample = Sample::new(pings.len() as u64, pings, Duration::ZERO, 0);
     Measured { value, cpu, note, latency: Some([sample.p50, sample.p99]) }
 }
 
-/// Says what a way is to the plain one: its rate, and the middle round trip while it is loaded.
+/// Adds a path's throughput and median loaded round-trip time relative to the plain path.
 fn beside(plain: &Measured, measured: Measured) -> Measured {
     let trip = |of: &Measured| of.latency.map_or(f64::NAN, |[middle, _]| middle);
     let (rate, trip) = (measured.value / plain.value, trip(&measured) / trip(plain));
     Measured { note: format!("{rate:.2} of veth, round trip {trip:.1} times; {}", measured.note), ..measured }
 }
 
-/// A pod on each node.
+/// Starts a pod on each node.
 fn pods(lab: &mut Lab) -> Result<Ends> {
     let sandbox = lab.sandbox()?;
     let (server, kubeconfig, mesh) = (sandbox.server()?, sandbox.kubeconfig()?, sandbox.pid(1, "mesh")?);
@@ -139,7 +141,7 @@ fn pods(lab: &mut Lab) -> Result<Ends> {
     Ok(Ends { namespaces, address, between })
 }
 
-/// One TCP connection. Processor time is that of both ends and of the processes between them.
+/// Measures one TCP connection. CPU time covers both ends and the forwarding processes.
 fn measure(way: &Ends, seconds: u32, options: &[&str]) -> Result<Turn> {
     let Ends { namespaces, address, between } = way;
     let server = Server::start(&namespaces[1])?;
@@ -153,7 +155,7 @@ fn measure(way: &Ends, seconds: u32, options: &[&str]) -> Result<Turn> {
     drop(server);
     let told: Value = serde_json::from_str(&told)?;
     let end = &told["end"];
-    let number = |value: &Value| value.as_f64().with_context(|| format!("iperf3 did not say all: {end}"));
+    let number = |value: &Value| value.as_f64().with_context(|| format!("incomplete iperf3 output: {end}"));
     let (gigabits, gigabytes) =
         (number(&end["sum_received"]["bits_per_second"])? / 1e9, number(&end["sum_received"]["bytes"])? / 1e9);
     let percent = &end["cpu_utilization_percent"];
@@ -161,13 +163,13 @@ fn measure(way: &Ends, seconds: u32, options: &[&str]) -> Result<Turn> {
     Ok(Turn { gigabits, cpu: (ours + between) / gigabytes, between: between / gigabytes, pings })
 }
 
-/// What ping tells of each answer: `time=0.123 ms`.
+/// Parses the round-trip times from ping's output (`time=0.123 ms`).
 fn times(told: &str) -> Vec<Duration> {
     let answers = told.lines().filter_map(|line| line.split_once("time=")?.1.split(' ').next()?.parse().ok());
     answers.map(|milliseconds: f64| Duration::from_secs_f64(milliseconds / 1e3)).collect()
 }
 
-/// iperf3 that serves until this is dropped.
+/// An iperf3 server that runs until dropped.
 struct Server(Child);
 
 impl Server {
@@ -181,26 +183,26 @@ impl Server {
             }
             sleep(LISTEN_PERIOD);
         }
-        anyhow::bail!("iperf3 does not listen")
+        anyhow::bail!("iperf3 is not listening")
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It may have ended already.
+        // It may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// A command in a network namespace.
+/// Builds a command that runs in a network namespace.
 pub(super) fn inside(namespace: &Path) -> Command {
     let mut command = Command::new("nsenter");
     command.arg(format!("--net={}", namespace.display()));
     command
 }
 
-/// The IPv4 address in a network namespace.
+/// Returns the IPv4 address in a network namespace.
 fn address(namespace: &Path) -> Result<String> {
     let told = said(inside(namespace).args(["ip", "-j", "-4", "address", "show", "scope", "global"]))?;
     let links: Value = serde_json::from_str(&told)?;
@@ -214,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pings_tell_their_times() {
+    fn parses_ping_times() {
         let told = "PING 10.42.2.2 (10.42.2.2) 56(84) bytes of data.\n64 bytes from 10.42.2.2: icmp_seq=1 ttl=62 time=0.250 ms\n\n\
                     64 bytes from 10.42.2.2: icmp_seq=2 ttl=62 time=12 ms\n";
         assert_eq!(times(told), [Duration::from_micros(250), Duration::from_millis(12)]);

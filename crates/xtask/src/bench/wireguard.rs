@@ -1,4 +1,4 @@
-//! A tunnel between two nodes by `wireguard-go`, to compare ours with. Main type: [`WireGuard`].
+//! A `wireguard-go` tunnel between two nodes, as a baseline for the overlay.
 
 use std::{
     io::Write,
@@ -14,21 +14,21 @@ use super::{said, traffic::inside};
 use crate::system::{self, Need};
 
 const NEEDED: &[Need] = &[
-    Need { program: "wireguard-go", package: "wireguard-go", reason: "is what pods' tunnels are compared with" },
-    Need { program: "wg", package: "wireguard-tools", reason: "sets it up" },
+    Need { program: "wireguard-go", package: "wireguard-go", reason: "is the baseline for the overlay benchmark" },
+    Need { program: "wg", package: "wireguard-tools", reason: "configures wireguard-go" },
 ];
 
-/// Its UDP port on both nodes.
+/// The UDP port on both nodes.
 const PORT: u16 = 7999;
 
-/// How long it may take to make its device, looked at so often: it tells no event.
+/// Polling limits for the device, whose creation is not signalled.
 const DEVICE_TRIES: usize = 100;
 const DEVICE_PERIOD: Duration = Duration::from_millis(50);
 
-/// A tunnel that stands until this is dropped.
+/// A tunnel that runs until dropped.
 pub(super) struct WireGuard([Child; 2]);
 
-/// Names of the devices, which are those of their sockets, too.
+/// Returns a node's device name, which also names its control socket.
 fn device(node: usize) -> String {
     format!("bench-wg{node}")
 }
@@ -38,11 +38,11 @@ fn inner(node: usize) -> String {
 }
 
 impl WireGuard {
-    /// Between these network namespaces, whose nodes have these addresses.
+    /// Starts a tunnel between these network namespaces, whose nodes have these addresses.
     pub(super) fn start(namespaces: &[PathBuf; 2], addresses: &[String; 2]) -> Result<Self> {
         system::install(NEEDED)?;
         let run = |node: usize| -> Result<Child> {
-            // One that was killed leaves its socket; `wg` would take the new one away in its place.
+            // A killed process leaves its socket behind, and `wg` would then remove the new one in its place.
             let _ = std::fs::remove_file(format!("/var/run/wireguard/{}.sock", device(node)));
             let mut command = inside(&namespaces[node - 1]);
             command
@@ -74,12 +74,12 @@ impl WireGuard {
         Ok(tunnel)
     }
 
-    /// The second node's address in it.
+    /// Returns the second node's tunnel address.
     pub(super) fn address(&self) -> String {
         inner(2)
     }
 
-    /// Both processes.
+    /// Returns the IDs of both processes.
     pub(super) fn pids(&self) -> Vec<u32> {
         self.0.iter().map(Child::id).collect()
     }
@@ -88,17 +88,17 @@ impl WireGuard {
 impl Drop for WireGuard {
     fn drop(&mut self) {
         for process in &mut self.0 {
-            // It may have ended already.
+            // It may have exited already.
             let _ = process.kill();
             let _ = process.wait();
         }
     }
 }
 
-/// Runs a command that reads this; returns what it printed.
+/// Runs a command with `input` on standard input and returns its output.
 fn told(command: &mut Command, input: &str) -> Result<String> {
     let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-    process.stdin.take().context("it reads")?.write_all(input.as_bytes())?;
+    process.stdin.take().context("stdin is not piped")?.write_all(input.as_bytes())?;
     let output = process.wait_with_output()?;
     ensure!(output.status.success(), "{} failed", command.get_program().display());
     Ok(String::from_utf8(output.stdout)?)

@@ -1,8 +1,8 @@
-//! Joins both sources into the text of `facts.txt`. `crates/api/src/facts.rs` documents and reads the format.
+//! Joins both sources into the schema table. The `api` crate documents and parses the format.
 //!
-//! Which types: kinds of stable versions, the metadata types, and all that these refer to. Both crates may know a name
-//! under different spellings; they meet by module and normalised name. Fields that upstream embeds are flat in JSON and
-//! nested in protobuf: their number is a path (`2.5`).
+//! The table has the kinds of stable versions, the metadata types, and all types that those refer to. The two crates'
+//! names are matched by module and normalized name. Fields that upstream embeds are flat in JSON but nested in
+//! protobuf, so their number is a path (`2.5`).
 
 use super::{
     normal,
@@ -12,17 +12,17 @@ use super::{
 use anyhow::{Context, Result, bail};
 use std::{collections::BTreeMap, fmt::Write};
 
-/// First lines of the table.
+/// The table's header comment.
 const HEADER: &str = "\
 # Facts about the built-in types. Written by `cargo xtask codegen`; do not edit. Format: see facts.rs.
 # Type [kind=group/version/Kind] [atomic], then its fields: name number shape [facts].
 # Number: protobuf's; `2.5` is field 5 of the embedded message 2, `-` none, `?` newer than our source of numbers.
 ";
 
-/// What upstream's type names begin with; left out of references.
+/// The common prefix of upstream type names, which references omit.
 const NAME_PREFIX: &str = "io.k8s.";
 
-/// Types that JSON sees as one value, and the table's word for each.
+/// Types that are a single JSON value, with the table's keyword for each.
 const SCALARS: &[(&str, &str)] = &[
     ("apimachinery::pkg::api::resource::quantity", "quantity"),
     ("apimachinery::pkg::util::intstr::intorstring", "intorstring"),
@@ -41,8 +41,8 @@ const SCALARS: &[(&str, &str)] = &[
 const NAMED_DEFAULTS: &[(&str, &str)] =
     &[("AzureDataDiskCachingReadWrite", "\"ReadWrite\""), ("AzureSharedBlobDisk", "\"Shared\"")];
 
-/// Fields of this Kubernetes version that our source of numbers is too old for: type without [`NAME_PREFIX`], field, number.
-/// From the `generated.proto` of <https://github.com/kubernetes/api> and <https://github.com/kubernetes/apimachinery>.
+/// Field numbers that are newer than k8s-pb: type without [`NAME_PREFIX`], field and number. Taken from
+/// `generated.proto` in <https://github.com/kubernetes/api> and <https://github.com/kubernetes/apimachinery>.
 const NEWER_NUMBERS: &[(&str, &str, u32)] = &[
     ("api.core.v1.ImageVolumeStatus", "imageRef", 1),
     ("api.core.v1.NodeAllocatableResourceClaimStatus", "resourceClaimName", 1),
@@ -68,16 +68,16 @@ const NEWER_NUMBERS: &[(&str, &str, u32)] = &[
     ("apimachinery.pkg.apis.meta.v1.WatchEvent", "object", 2),
 ];
 
-/// Field of an object that says what it is; protobuf carries it outside of the message.
+/// The TypeMeta fields, which protobuf carries outside the message.
 const TYPE_META: [&str; 2] = ["apiVersion", "kind"];
 
-/// How deep upstream embeds one struct in another. The deepest is `NamedRuleWithOperations`, two levels.
+/// Maximum depth of embedded structs upstream. `NamedRuleWithOperations` has two levels.
 const EMBEDDING_DEPTH: usize = 2;
 
 /// Renders the table.
 ///
 /// # Errors
-/// When a reference leads nowhere, or a marker has a value the table has no word for.
+/// Fails on a dangling reference or an unsupported marker value.
 pub(crate) fn render(schemas: &BTreeMap<String, Schema>, messages: &BTreeMap<String, Message>) -> Result<String> {
     let mut chosen: Vec<&Schema> = reachable(schemas)?;
     chosen.sort_by(|left, right| left.name.cmp(&right.name));
@@ -100,7 +100,7 @@ pub(crate) fn render(schemas: &BTreeMap<String, Schema>, messages: &BTreeMap<Str
     Ok(table)
 }
 
-/// The chosen types and all they refer to.
+/// Returns the root types and all types that they refer to.
 fn reachable(schemas: &BTreeMap<String, Schema>) -> Result<Vec<&Schema>> {
     let mut pending: Vec<&str> =
         schemas.values().filter(|schema| is_root(schema)).map(|one| one.place.as_str()).collect();
@@ -116,7 +116,8 @@ fn reachable(schemas: &BTreeMap<String, Schema>) -> Result<Vec<&Schema>> {
     Ok(found.into_values().collect())
 }
 
-/// The message of a type. Upstream keeps the numbers when a type becomes stable, so that an older version's will do.
+/// Returns a type's protobuf message. Upstream keeps field numbers when a type graduates, so an older version's message
+/// also works.
 fn message<'a>(messages: &'a BTreeMap<String, Message>, place: &str) -> Option<&'a Message> {
     let older = ["v1beta2", "v1beta1", "v1alpha1"].map(|version| place.replace("::v1::", &format!("::{version}::")));
     messages.get(place).or_else(|| older.iter().find_map(|place| messages.get(place)))
@@ -144,7 +145,7 @@ fn short(name: &str) -> Result<&str> {
     name.strip_prefix(NAME_PREFIX).with_context(|| format!("type name {name} does not begin with {NAME_PREFIX}"))
 }
 
-/// What is needed to write the fields of one type.
+/// The inputs for writing one type's fields.
 struct Join<'a> {
     schemas: &'a BTreeMap<String, Schema>,
     messages: &'a BTreeMap<String, Message>,
@@ -161,7 +162,7 @@ impl Join<'_> {
             None => self.newer(name)?.map_or("?".to_owned(), |number| number.to_string()),
         };
         write!(table, " {name} {number} {}", self.shape(&field.shape)?)?;
-        // The first source also calls required what has a default and is decoded to that when absent.
+        // k8s-openapi also marks as required a field that has a default and decodes to it when absent.
         let optional = found.as_ref().is_some_and(|(_, proto)| {
             proto.markers.get("optional").is_some() && proto.markers.get("default").is_some()
         });
@@ -178,20 +179,20 @@ impl Join<'_> {
         Ok(())
     }
 
-    /// The number of a field that the second source does not know yet.
+    /// Returns the number of a field that k8s-pb does not have yet.
     fn newer(&self, name: &str) -> Result<Option<u32>> {
         let ty = short(&self.schema.name)?;
         let row = NEWER_NUMBERS.iter().find(|(owner, field, _)| (*owner, *field) == (ty, name));
         Ok(row.map(|(_, _, number)| *number))
     }
 
-    /// The protobuf field of a JSON field, and the numbers that lead to it from the outside in.
+    /// Returns the protobuf field for a JSON field, with its path of field numbers from the outermost message.
     fn proto(&self, name: &str) -> Option<(Vec<u32>, &ProtoField)> {
         let known: Vec<String> = self.schema.fields.keys().map(|name| normal(name)).collect();
         self.proto_in(self.message?, &normal(name), &known, EMBEDDING_DEPTH)
     }
 
-    /// Looks in `message` and in the messages embedded in it: single ones that are no field in JSON.
+    /// Searches `message` and its embedded messages, which are singular message fields that are not JSON fields.
     fn proto_in<'a>(
         &'a self,
         message: &'a Message,
@@ -255,7 +256,7 @@ fn markers(markers: &Markers) -> Result<String> {
     Ok(text)
 }
 
-/// A default as JSON. Spaces would break the table's columns.
+/// Returns a default as JSON. It must not contain spaces, which separate the table's columns.
 fn default_literal(marker: &str) -> Result<&str> {
     let named = marker.strip_prefix("ref(").and_then(|rest| rest.strip_suffix(')'));
     let literal = match named {

@@ -1,8 +1,8 @@
-//! Reads k8s-openapi's sources: which types exist, their fields, JSON shapes and required fields.
+//! Parses the k8s-openapi sources for types, fields, JSON shapes and required fields.
 //!
-//! Every type sits in a file of its own with a `json_schema!({...})` literal, which is JSON but for descriptions (dropped),
-//! trailing commas and calls for the schemas of other types (turned into `$ref`). Main type: [`Schema`].
-//! Leaves out `list.rs` (the generic list: `metadata`, `items`).
+//! Each type has its own file with a `json_schema!({...})` literal. It becomes JSON once descriptions and trailing
+//! commas are dropped and calls for other types' schemas are turned into `$ref`. The generic list in `list.rs` is
+//! skipped.
 
 use super::{module_of, normal, rust_files};
 use anyhow::{Context, Result, bail};
@@ -14,9 +14,9 @@ use std::{collections::BTreeMap, fs, path::Path};
 pub(crate) struct Schema {
     /// Upstream's name: `io.k8s.api.core.v1.Pod`.
     pub name: String,
-    /// Where both source crates keep it: `api::core::v1::pod`, the last part normalised.
+    /// The type's path in both source crates, with the last part normalized: `api::core::v1::pod`.
     pub place: String,
-    /// `group/version/Kind` of a type that is an object or an action body.
+    /// `group/version/Kind`, if the type is an object or an action body.
     pub kind: Option<String>,
     /// Fields by JSON name; empty for scalars.
     pub fields: BTreeMap<String, Field>,
@@ -25,29 +25,29 @@ pub(crate) struct Schema {
 /// One field.
 #[derive(Debug)]
 pub(crate) struct Field {
-    /// What JSON it holds.
+    /// The field's JSON shape.
     pub shape: Shape,
-    /// Whether it has to be there.
+    /// Whether the field is required.
     pub required: bool,
 }
 
-/// The JSON a field holds.
+/// The JSON shape of a field.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Shape {
-    /// A plain JSON type, in the table's word for it.
+    /// A primitive JSON type, as the table's keyword.
     Plain(&'static str),
-    /// Another type, by its place.
+    /// Another type, by its path.
     Ref(String),
     /// A JSON array.
     List(Box<Shape>),
-    /// A JSON object with free keys.
+    /// A JSON object with arbitrary keys.
     Map(Box<Shape>),
 }
 
-/// Reads all types below `root`, by place.
+/// Reads all types under `root`, keyed by path.
 ///
 /// # Errors
-/// When a file is not of the form that this crate's generator writes.
+/// Fails if a file does not have the form that k8s-openapi's generator writes.
 pub(crate) fn read(root: &Path) -> Result<BTreeMap<String, Schema>> {
     let mut schemas = BTreeMap::new();
     for file in rust_files(root)? {
@@ -73,7 +73,7 @@ fn schema(module: &str, source: &str) -> Result<Schema> {
     };
     let required: Vec<&str> = json["required"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     for (name, property) in json["properties"].as_object().into_iter().flatten() {
-        // The crate makes `metadata` of every kind required; upstream does not.
+        // k8s-openapi makes `metadata` required in every kind, but upstream does not.
         let forced = schema.kind.is_some() && name == "metadata";
         let required = required.contains(&name.as_str()) && !forced;
         let shape = shape(property).with_context(|| format!("field {name}"))?;

@@ -1,6 +1,5 @@
-//! Reads k8s-pb's sources: protobuf field numbers, and the markers (`+listType=map`) that upstream writes in comments.
-//!
-//! Main type: [`Message`]. Leaves out wire types: they follow from the JSON shape.
+//! Parses the k8s-pb sources for protobuf field numbers and upstream's comment markers (`+listType=map`). Wire types
+//! are skipped, because they follow from the JSON shape.
 
 use super::{module_of, normal, openapi::between, rust_files};
 use anyhow::{Context, Result};
@@ -22,7 +21,7 @@ pub(crate) struct Field {
     pub number: u32,
     /// Markers of the field.
     pub markers: Markers,
-    /// Place of the message it holds (also in lists and maps), if it holds one.
+    /// The path of the message type that it holds, also inside a list or map.
     pub message: Option<String>,
     /// Whether it is one message, not a list or map.
     pub single: bool,
@@ -43,7 +42,7 @@ impl Markers {
         self.0.iter().filter(move |(name, _)| name == key).map(|(_, value)| value.as_str())
     }
 
-    /// Whether the thing is changed only as a whole.
+    /// Whether the struct or map is replaced atomically.
     pub(crate) fn atomic(&self) -> bool {
         ["structType", "mapType"].iter().any(|key| self.get(key) == Some("atomic"))
     }
@@ -55,10 +54,10 @@ impl Markers {
     }
 }
 
-/// Reads all messages below `root`, by place (`api::core::v1::pod`).
+/// Reads all messages under `root`, keyed by path (`api::core::v1::pod`).
 ///
 /// # Errors
-/// When a field has no number.
+/// Fails if a field has no number.
 pub(crate) fn read(root: &Path) -> Result<BTreeMap<String, Message>> {
     let mut messages = BTreeMap::new();
     for file in rust_files(root)? {
@@ -94,7 +93,7 @@ fn read_module(module: &str, source: &str, messages: &mut BTreeMap<String, Messa
     Ok(())
 }
 
-/// Puts what rustfmt wrapped back on one line: a long type after its name, type arguments, attributes.
+/// Joins the lines that rustfmt wrapped: long types, type arguments and attributes.
 fn join_wrapped(source: &str) -> String {
     let mut joined = String::with_capacity(source.len());
     let mut open = false;
@@ -120,7 +119,7 @@ fn field(module: &str, attribute: &str, kind: &str, markers: Markers) -> Result<
     Ok(Field { number, markers, message, single })
 }
 
-/// The place of the message named by a Rust type such as `Option<super::v2::Thing>`, seen from `module`.
+/// Resolves a Rust type such as `Option<super::v2::Thing>` to a message path, relative to `module`.
 fn message_place(module: &str, kind: &str) -> String {
     let inner = kind.trim_end_matches(',').trim_end_matches('>').rsplit(['<', ' ', ',']).next().unwrap_or_default();
     let mut parts: Vec<&str> = module.split("::").collect();
@@ -139,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_with_markers_is_read() {
+    fn parses_message_with_markers() {
         let source = "/// Text.\n/// +structType=atomic\n#[derive(Clone)]\npub struct Pod {\n    /// +listType=map\n    /// \
                       +listMapKey=name\n    #[prost(message, repeated, tag = \"2\")]\n    pub a_bs: \
                       ::prost::alloc::vec::Vec<super::v2::Thing>,\n}\n";

@@ -1,4 +1,4 @@
-//! Calls of the example app: from a pod and from outside.
+//! Sends requests to the example app, from a pod and from outside the cluster.
 
 use std::{
     collections::BTreeSet,
@@ -11,28 +11,28 @@ use anyhow::{Context, Result, ensure};
 
 use super::{CALLER, sandbox::Sandbox};
 
-/// Calls made in a row: enough that three pods almost surely all answer.
+/// Requests per batch, enough to reach all three pods with high probability.
 pub(super) const CALLS: usize = 20;
 
-/// The port of examples/hello on every node.
+/// The NodePort of examples/hello.
 pub(super) const NODE_PORT: u16 = 30080;
 
-/// How long one call may take.
+/// Timeout per request.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long it may take until all calls succeed after a node died.
+/// Time allowed for all requests to succeed after a node dies.
 const SETTLE_LIMIT: Duration = Duration::from_secs(60);
 
-/// How calls went.
+/// The results of a batch of requests.
 #[derive(Debug)]
 pub(super) struct Calls {
-    /// Calls without an answer.
+    /// The number of failed requests.
     pub(super) failed: usize,
-    /// Pods that answered.
+    /// The pods that responded.
     pub(super) pods: BTreeSet<String>,
 }
 
-/// Calls a host from the calling pod.
+/// Sends a batch of requests to `host` from the client pod.
 pub(super) fn from_pod(sandbox: &Sandbox, host: &str) -> Result<Calls> {
     let script = format!(
         "for i in $(seq {CALLS}); do timeout {} wget -q -O - http://{host}/ || echo failed; done",
@@ -44,7 +44,7 @@ pub(super) fn from_pod(sandbox: &Sandbox, host: &str) -> Result<Calls> {
     Ok(Calls { failed: CALLS.saturating_sub(pods.len()), pods: pods.into_iter().collect() })
 }
 
-/// Calls the node port of a node from this machine.
+/// Sends a request to a node's NodePort from this machine.
 pub(super) fn from_outside(node: &str) -> Result<String> {
     let address = SocketAddr::new(node.parse()?, NODE_PORT);
     let mut stream = TcpStream::connect_timeout(&address, CALL_TIMEOUT).with_context(|| address.to_string())?;
@@ -55,7 +55,7 @@ pub(super) fn from_outside(node: &str) -> Result<String> {
     Ok(answer)
 }
 
-/// Calls until a whole row of calls succeeds and so many pods answer.
+/// Repeats batches until one fully succeeds and reaches at least `pods` pods.
 pub(super) fn settle(sandbox: &Sandbox, since: Instant, pods: usize) -> Result<String> {
     let mut failed = 0;
     loop {
@@ -63,9 +63,9 @@ pub(super) fn settle(sandbox: &Sandbox, since: Instant, pods: usize) -> Result<S
         let calls = from_pod(sandbox, "hello")?;
         if calls.failed == 0 && calls.pods.len() >= pods {
             let seconds = began.as_secs_f32();
-            return Ok(format!("{failed} failed, none since {seconds:.1} s; {} pods answer", calls.pods.len()));
+            return Ok(format!("{failed} requests failed, none after {seconds:.1} s; {} pods respond", calls.pods.len()));
         }
         failed += calls.failed;
-        ensure!(since.elapsed() < SETTLE_LIMIT, "calls still fail after {SETTLE_LIMIT:?}: {calls:?}");
+        ensure!(since.elapsed() < SETTLE_LIMIT, "requests still fail after {SETTLE_LIMIT:?}: {calls:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! The images of the tour: the example app, and a shell to call it from.
+//! The demo's images: the example app, and a shell for the client pod.
 
 use std::path::Path;
 
@@ -15,7 +15,7 @@ const HELLO: &str = "example.local/hello:1";
 /// A shell.
 pub(super) const BUSYBOX: &str = "example.local/busybox:1";
 
-/// Builds them and imports them on every node.
+/// Builds the images and imports them on every node.
 pub(super) fn import(root: &Path, sandbox: &Sandbox) -> Result<String> {
     let program = build::build_static(root, "hello")?;
     let content = std::fs::read(&program).with_context(|| program.display().to_string())?;

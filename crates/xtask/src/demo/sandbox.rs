@@ -1,4 +1,4 @@
-//! The nodes of the tour, as `mesh dev` runs them: [`Sandbox`].
+//! Controls the demo's `mesh dev` cluster.
 
 use std::{
     cell::RefCell,
@@ -12,39 +12,39 @@ use serde_json::Value;
 /// The sandbox's name.
 pub(super) const NAME: &str = "demo";
 
-/// Nodes of the tour: the least number of which any one may die.
+/// Three is the smallest cluster that tolerates the loss of any node.
 const NODES: &str = "3";
 
-/// How long kubectl may take for one request, as its own flag spells it.
+/// The kubectl flag for the request timeout.
 const REQUEST_TIMEOUT: &str = "--request-timeout=10s";
 
-/// Commands of kubectl that wait longer than one request may take.
+/// kubectl commands that may take longer than the request timeout.
 const WAITERS: [&str; 3] = ["rollout", "wait", "exec"];
 
-/// Three nodes of `mesh dev`.
+/// A three-node `mesh dev` cluster.
 #[derive(Debug)]
 pub(super) struct Sandbox {
-    /// The binary.
+    /// The `mesh` binary.
     pub(super) mesh: PathBuf,
-    /// The client.
+    /// The kubectl binary.
     pub(super) kubectl: PathBuf,
-    /// The server that is asked, where it is not the kubeconfig's.
+    /// Overrides the kubeconfig's server.
     server: RefCell<Option<String>>,
 }
 
 impl Sandbox {
-    /// The nodes, running or not.
+    /// Creates a handle, whether or not the nodes are running.
     pub(super) fn new(mesh: PathBuf, kubectl: PathBuf) -> Self {
         Self { mesh, kubectl, server: RefCell::default() }
     }
 
-    /// Starts them all; `mesh` itself tells how far it is.
+    /// Starts all nodes. `mesh` prints its own progress.
     pub(super) fn up(&self) -> Result<String> {
         crate::system::run(Command::new(&self.mesh).args(["dev", "up", "--nodes", NODES, "--name", NAME]))?;
         Ok(String::new())
     }
 
-    /// Removes every trace.
+    /// Stops the nodes and removes all their data.
     pub(super) fn down(&self) -> Result<String> {
         let said = self.dev(&["down"])?;
         Ok(said.trim().trim_start_matches("demo: ").to_owned())
@@ -65,7 +65,7 @@ impl Sandbox {
         said(Command::new(&self.mesh).arg("dev").args(arguments).args(["--name", NAME]))
     }
 
-    /// What `mesh <arguments>` says on a node.
+    /// Runs `mesh <arguments>` against a node and returns its output.
     pub(super) fn on(&self, node: &str, arguments: &[&str]) -> Result<String> {
         said(Command::new(&self.mesh).args(arguments).arg("--data-dir").arg(self.data_dir(node)))
     }
@@ -78,7 +78,7 @@ impl Sandbox {
         self.home().join(node).join("data")
     }
 
-    /// What kubectl needs.
+    /// Returns the kubeconfig's path.
     pub(super) fn kubeconfig(&self) -> PathBuf {
         self.home().join("kubeconfig")
     }
@@ -98,28 +98,28 @@ impl Sandbox {
         Ok(self.status()?.iter().filter_map(|node| node["address"].as_str().map(Into::into)).collect())
     }
 
-    /// The node that leads.
+    /// Returns the leader's name.
     pub(super) fn leader(&self) -> Result<String> {
         let status: Value = serde_json::from_str(&self.on("node-1", &["status", "-o", "json"])?)?;
         status["leader"].as_str().map(Into::into).context("there is no leader")
     }
 
-    /// The two nodes beside this one.
+    /// Returns the two nodes other than `node`.
     pub(super) fn others(&self, node: &str) -> Result<(String, String)> {
         let mut others = self.names()?.into_iter().filter(|name| name != node);
-        others.next().zip(others.next()).context("there are not three nodes")
+        others.next().zip(others.next()).context("expected three nodes")
     }
 
-    /// From now on kubectl asks this node.
+    /// Directs kubectl to this node.
     pub(super) fn talk_to(&self, node: &str) -> Result<()> {
         let nodes = self.status()?;
         let found = nodes.iter().find(|status| status["name"] == node).context("no such node")?;
-        let address = found["address"].as_str().context("it has an address")?;
+        let address = found["address"].as_str().context("the node has no address")?;
         self.server.replace(Some(format!("https://{address}:6443")));
         Ok(())
     }
 
-    /// What kubectl says.
+    /// Runs kubectl and returns its output.
     pub(super) fn kubectl(&self, arguments: &[&str]) -> Result<String> {
         let mut command = Command::new(&self.kubectl);
         command.arg("--kubeconfig").arg(self.kubeconfig()).arg("--cache-dir").arg(self.home().join("kubectl-cache"));
@@ -133,7 +133,7 @@ impl Sandbox {
     }
 }
 
-/// Runs a command to its end and returns what it printed.
+/// Runs a command and returns its standard output.
 fn said(command: &mut Command) -> Result<String> {
     let words = command.get_args().map(|word| word.to_string_lossy().into_owned()).collect::<Vec<_>>().join(" ");
     let output = command.output().with_context(|| format!("cannot run {}", command.get_program().display()))?;

@@ -1,4 +1,4 @@
-//! The list of what a long command has done, a line and a time each. Main type: [`Ticks`].
+//! Prints the steps of a long command as a checklist, with the duration of each.
 
 use std::{
     io::{IsTerminal, Write, stdout},
@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Context, Result};
 
-/// Prints a line when a step is done, and on a terminal also while it runs.
+/// Prints a line when a step finishes, and on a terminal also while it runs.
 #[derive(Debug)]
 pub(crate) struct Ticks {
     started: Instant,
@@ -19,15 +19,15 @@ impl Ticks {
         Self { started: Instant::now() }
     }
 
-    /// Runs a step; what it returns ends its line.
+    /// Runs a step and appends the text that it returns to its line.
     ///
     /// # Errors
-    /// The step's own, with its name.
+    /// Returns the step's error, with the step's name as context.
     pub(crate) fn step(&self, name: &str, run: impl FnOnce() -> Result<String>) -> Result<()> {
         let (began, live) = (Instant::now(), stdout().is_terminal());
         if live {
             print!("  ... {name}");
-            // Only the look of a line in the making depends on it.
+            // A failed flush only affects the in-progress line.
             let _ = stdout().flush();
         }
         let ended = run();
@@ -45,10 +45,10 @@ impl Ticks {
         }
     }
 
-    /// As [`Ticks::step`], for one that prints its own progress.
+    /// Like [`Progress::step`], for a step that prints its own progress.
     ///
     /// # Errors
-    /// As [`Ticks::step`].
+    /// See [`Progress::step`].
     pub(crate) fn loud(&self, name: &str, run: impl FnOnce() -> Result<String>) -> Result<()> {
         println!("  ... {name}");
         self.step(name, run)

@@ -1,4 +1,4 @@
-//! Who may depend on whom. ARCHITECTURE.md draws the layers; this table is what holds them.
+//! Enforces the allowed dependencies between crates. ARCHITECTURE.md shows the layers.
 
 use super::{PURE, Rule, sources::Source};
 use crate::workspace::{Dependency, Workspace};
@@ -8,42 +8,43 @@ use std::collections::BTreeSet;
 pub(super) const RULES: &[Rule] = &[
     Rule {
         name: "layers",
-        reason: "a crate may use only those of ours that its row in OURS names, so that the core stays simulable",
-        remedy: "move the code to the layer it belongs to, or argue a change of the row in an ADR",
+        reason: "a crate may depend only on the workspace crates that OURS lists for it, so that the core can be \
+         simulated",
+        remedy: "move the code to the right layer, or justify a change to the list in an ADR",
         refuse: true,
         find: own_dependencies,
     },
     Rule {
         name: "one owner",
-        reason: "a framework is named by one crate only, so that it can be replaced there",
+        reason: "only one crate may depend on each framework, so that it can be replaced there",
         remedy: "go through that crate's interface",
         refuse: true,
         find: owners,
     },
     Rule {
         name: "pure crates",
-        reason: "crates that decide have no runtime, clock, randomness or I/O: these come in as arguments",
+        reason: "pure crates use no runtime, clock, randomness or I/O; these are passed in as arguments",
         remedy: "take the value as an argument and let an adapter provide it",
         refuse: true,
         find: impure,
     },
     Rule {
         name: "features",
-        reason: "features unify over the workspace, and these change what our bytes are or what we build",
-        remedy: "find who enables it with `cargo tree -e features -i <crate>` and turn it off there",
+        reason: "features are unified across the workspace, and these would change serialized data or the build",
+        remedy: "find what enables it with `cargo tree -e features -i <crate>` and disable it there",
         refuse: true,
         find: features,
     },
     Rule {
         name: "one crypto provider",
         reason: "rustls uses ring only; a second provider costs minutes to build and makes the default ambiguous",
-        remedy: "find who brings it with `cargo tree -i <crate>` and choose its ring feature",
+        remedy: "find what pulls it in with `cargo tree -i <crate>` and select that crate's ring feature",
         refuse: true,
         find: banned,
     },
 ];
 
-/// Which of our crates each of our crates may use. `*`: all. Dev-dependencies are free.
+/// The workspace crates that each crate may depend on. `*` allows all. Dev-dependencies are not restricted.
 const OURS: &[(&str, &[&str])] = &[
     ("rules", &[]),
     ("api", &["rules"]),
@@ -124,7 +125,7 @@ const OURS: &[(&str, &[&str])] = &[
     ("conformance", &["*"]),
 ];
 
-/// Foreign crates that only these of ours may name, also in tests.
+/// External crates that only these workspace crates may depend on, even in tests.
 const OWNERS: &[(&str, &[&str])] = &[
     ("actix", &["supervisor"]),
     ("actix-rt", &["supervisor"]),
@@ -139,11 +140,11 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("hickory-proto", &["dns"]),
 ];
 
-/// What a deciding crate may not name.
+/// Crates that a pure crate must not depend on directly.
 const IMPURE: &[&str] =
     &["tokio", "tokio-util", "tokio-stream", "rand", "uuid", "nix", "hyper", "hyper-util", "socket2", "reqwest"];
 
-/// What may not even come along with the dependencies of a deciding crate, or of the log.
+/// Crates that a pure crate or the write-ahead log must not depend on, even transitively.
 const IMPURE_TRANSITIVELY: &[&str] = &["tokio", "hyper", "quinn", "openraft", "actix"];
 
 /// Features that must be off.
@@ -213,12 +214,12 @@ fn banned(workspace: &Workspace, _: &[Source]) -> Vec<String> {
     BANNED.iter().filter(|banned| names.contains(*banned)).map(|banned| format!("{banned} is in the graph")).collect()
 }
 
-/// Which dependencies count.
+/// Which dependency kinds to include.
 #[derive(Clone, Copy, PartialEq)]
 enum Kinds {
-    /// Those of the product.
+    /// Normal dependencies.
     Build,
-    /// Those of tests, too.
+    /// All dependencies, including those of tests.
     All,
 }
 
@@ -228,7 +229,7 @@ fn direct<'a>(workspace: &'a Workspace, id: &str, kinds: Kinds) -> impl Iterator
     node.into_iter().flat_map(|node| &node.deps).filter(counts).map(|one| one.pkg.as_str())
 }
 
-/// Names of all that a crate's product dependencies bring in.
+/// Returns the names of a crate's transitive normal dependencies.
 fn transitive<'a>(workspace: &'a Workspace, id: &'a str) -> BTreeSet<&'a str> {
     let (mut seen, mut pending) = (BTreeSet::new(), vec![id]);
     while let Some(next) = pending.pop() {
@@ -247,7 +248,7 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    /// A workspace of `a` members and their edges `(from, to, kind)`; every name that occurs is a package.
+    /// Builds a workspace from its members and `(from, to, kind)` edges. Every name that occurs becomes a package.
     fn workspace(members: &[&str], edges: &[(&str, &str, Option<&str>)], features: Value) -> Workspace {
         let names: BTreeSet<&str> =
             members.iter().copied().chain(edges.iter().flat_map(|(from, to, _)| [*from, *to])).collect();
@@ -291,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn deciders_stay_pure() {
+    fn pure_crates_stay_pure() {
         check(&[("store", "rand", None)], &["store names rand"]);
         check(&[("store", "rand", Some("dev"))], &[]);
         check(&[("wal", "helper", None), ("helper", "tokio", None)], &["wal brings in tokio"]);
@@ -306,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_crate_needs_a_row() {
+    fn new_crate_must_be_listed() {
         assert_eq!(own_dependencies(&workspace(&["novel"], &[], json!({})), &[]), ["novel has no row in OURS"]);
     }
 }

@@ -1,16 +1,16 @@
-//! Paths to fields of objects, as `text(pod, "/spec/nodeName")`: each leads somewhere in the type facts, so that a typing error
-//! is found before anything runs. Main type: [`Facts`].
+//! Checks field paths such as `text(pod, "/spec/nodeName")` against the API schema table, to catch typos without
+//! running the code.
 //!
-//! A path may begin at any type, since parts of objects are read, too. What is no literal is not looked at.
+//! A path may start at any type, because parts of objects are also read. Only string literals are checked.
 
 use super::{Rule, sources::Source};
 use std::{collections::BTreeMap, fs};
 
-/// The rule.
+/// The field path rule.
 pub(super) const RULES: &[Rule] = &[Rule {
     name: "paths",
-    reason: "a field that no type has is read as absent for ever",
-    remedy: "write it as the API does",
+    reason: "a field that no type has always reads as absent",
+    remedy: "spell the path as the API does",
     refuse: true,
     find: |workspace, sources| {
         let text = fs::read_to_string(workspace.root.join("crates/api/src/facts.txt")).unwrap_or_default();
@@ -18,19 +18,19 @@ pub(super) const RULES: &[Rule] = &[Rule {
     },
 }];
 
-/// Functions whose literal is such a path.
+/// Functions whose string argument is a field path.
 const READERS: &[&str] = &["text", "items", "entries", "is_true", "count", "number", "pointer", "pointer_mut"];
 
-/// First parts of an object's own paths, wherever the literal stands.
+/// Prefixes that identify a field path wherever the literal appears.
 const ROOTS: &[&str] = &["/metadata/", "/spec/", "/status/"];
 
-/// Where such functions read files of the machine.
+/// Prefixes of file system paths, which functions of the same names also take.
 const FILES: &[&str] = &["/etc/", "/proc/", "/sys/"];
 
-/// These read objects of their own, or of definitions that users install.
+/// Directories whose code reads its own types or custom resources.
 const EXEMPT: &[&str] = &["crates/store/", "crates/mesh/", "crates/xtask/", "crates/routing/src/gateway"];
 
-/// Fields of types, with their shapes, as `facts.txt` has them.
+/// The fields of each type and their shapes, from the schema table.
 #[derive(Debug, Default)]
 struct Facts<'a>(BTreeMap<&'a str, BTreeMap<&'a str, &'a str>>);
 
@@ -49,9 +49,9 @@ impl<'a> Facts<'a> {
         Self(types)
     }
 
-    /// Whether a path leads somewhere from at least one type.
+    /// Returns whether the path is valid from at least one type.
     fn know(&self, path: &str) -> bool {
-        // It may begin at a list, too.
+        // A path may also start at a list.
         let parts: Vec<&str> = path.split('/').skip(1).skip_while(|part| is_index(part)).collect();
         self.0.values().any(|fields| self.leads(fields, &parts))
     }
@@ -76,7 +76,7 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// A place in a list; `-` is the one after its end.
+/// Returns whether a segment is a list index. `-` means the end of the list.
 fn is_index(part: &str) -> bool {
     part == "-" || part.bytes().all(|byte| byte.is_ascii_digit())
 }
@@ -96,7 +96,7 @@ fn wrong(facts: &Facts<'_>, sources: &[Source]) -> Vec<String> {
     found
 }
 
-/// The paths in a file, and where they stand.
+/// Returns the field paths in a file, with their byte offsets.
 fn paths(text: &str) -> impl Iterator<Item = (usize, &str)> {
     text.match_indices("\"/").filter_map(|(at, _)| {
         let path = text[at + 1..].split('"').next()?;
@@ -108,7 +108,7 @@ fn paths(text: &str) -> impl Iterator<Item = (usize, &str)> {
     })
 }
 
-/// The function whose arguments these words are at the end of.
+/// Returns the name of the function whose argument list `before` ends in.
 fn called(before: &str) -> &str {
     let Some(open) = before.rfind(['(', ')', '"', ';']).filter(|at| before[*at..].starts_with('(')) else { return "" };
     let name = before[..open].rfind(|letter: char| !letter.is_alphanumeric() && letter != '_').map_or(0, |at| at + 1);
@@ -125,7 +125,7 @@ mod tests {
         io.k8s.api.core.v1.Container\n image 2 string\n";
 
     #[test]
-    fn a_typing_error_is_found_wherever_a_path_begins() {
+    fn finds_typos_from_any_starting_type() {
         let facts = Facts::read(FACTS);
         for (line, expect) in [
             (r#"text(pod, "/spec/nodeName")"#, 0),

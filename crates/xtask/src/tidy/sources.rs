@@ -1,22 +1,22 @@
-//! What source files and documents look like. Main type: [`Source`].
+//! Rules for source files and documents.
 
 use super::{PURE, Rule};
 use anyhow::{Context, Result};
 use std::{fs, path::Path};
 
-/// Lines of a file past which it has to be split.
+/// A file with more lines than this is an error.
 const LINES_REFUSED: usize = 500;
 
-/// Lines of a file past which the seam should be looked for.
+/// A file with more lines than this gets a warning.
 const LINES_WARNED: usize = 300;
 
-/// How deep folders are followed. Ours are six deep; this only ends a loop of links.
+/// Maximum directory depth, which only guards against symlink loops. The repository is six levels deep.
 const FOLDER_DEPTH: usize = 12;
 
-/// A file of the repository.
+/// A file in the repository.
 #[derive(Debug)]
 pub(super) struct Source {
-    /// Path from the root.
+    /// The path relative to the root.
     path: String,
     text: String,
 }
@@ -25,8 +25,8 @@ pub(super) struct Source {
 pub(super) const RULES: &[Rule] = &[
     Rule {
         name: "header",
-        reason: "a reader wants to know a file's duty before its contents",
-        remedy: "open the file with //!: duty, main type, spec, what it leaves out",
+        reason: "readers need to know a file's purpose before its contents",
+        remedy: "start the file with a //! comment: its purpose, any specification, and what it does not cover",
         refuse: true,
         find: |_, sources| {
             rust(sources).filter(|one| !one.text.starts_with("//!")).map(|one| one.path.clone()).collect()
@@ -34,28 +34,28 @@ pub(super) const RULES: &[Rule] = &[
     },
     Rule {
         name: "length",
-        reason: "a file of more than 500 lines has two duties",
-        remedy: "split it at the seam",
+        reason: "a file of more than 500 lines has more than one responsibility",
+        remedy: "split it",
         refuse: true,
         find: |_, sources| long(sources, LINES_REFUSED, usize::MAX),
     },
     Rule {
         name: "length",
-        reason: "a file of more than 300 lines begins to have two duties",
-        remedy: "look for the seam",
+        reason: "a file of more than 300 lines may have more than one responsibility",
+        remedy: "consider splitting it",
         refuse: false,
         find: |_, sources| long(sources, LINES_WARNED, LINES_REFUSED),
     },
     Rule {
         name: "ignored tests",
-        reason: "a test that does not run proves nothing and rots",
+        reason: "a test that does not run proves nothing and goes stale",
         remedy: "make it run, or delete it",
         refuse: true,
         find: |_, sources| lines(sources, |_, line, _| line.trim_start().starts_with(concat!("#[ign", "ore"))),
     },
     Rule {
         name: "unfinished code",
-        reason: "nothing poses as finished",
+        reason: "unfinished code must not look finished",
         remedy: "finish it, or leave the feature out",
         refuse: true,
         find: |_, sources| {
@@ -66,7 +66,7 @@ pub(super) const RULES: &[Rule] = &[
     Rule {
         name: "sleeping tests",
         reason: "a sleep is too short on a slow machine and too long on a fast one",
-        remedy: "await the event, or say on the line above why none exists: `// awaited: ...`",
+        remedy: "wait for the event, or explain on the line above why there is none: `// awaited: ...`",
         refuse: true,
         find: |_, sources| {
             lines(sources, |source, line, before| {
@@ -79,15 +79,15 @@ pub(super) const RULES: &[Rule] = &[
     },
     Rule {
         name: "pure crates",
-        reason: "crates that decide have no clock, environment or I/O",
+        reason: "pure crates use no clock, environment or I/O",
         remedy: "take the value as an argument",
         refuse: true,
         find: |_, sources| lines(sources, |source, line, before| source.is_pure(before) && impure(code(line))),
     },
     Rule {
         name: "one clock",
-        reason: "all of a process goes by one wall clock, which tests can set off",
-        remedy: "ask `clock`: `clock::now()`, `clock::system()`, `clock::unix_seconds()`",
+        reason: "a process must use a single wall clock, which tests can offset",
+        remedy: "use the `clock` crate: `clock::now()`, `clock::system()`, `clock::unix_seconds()`",
         refuse: true,
         find: |_, sources| {
             lines(sources, |source, line, before| {
@@ -98,16 +98,16 @@ pub(super) const RULES: &[Rule] = &[
     Rule {
         name: "machine paths",
         reason: "documents are read on other machines",
-        remedy: "name the place relative to the repository or in general terms",
+        remedy: "use a path relative to the repository, or a general description",
         refuse: true,
         find: |_, sources| lines(sources, |source, line, _| source.is_document(line) && machine_path(line)),
     },
 ];
 
-/// Reads what the rules look at: Rust, Markdown, TOML and scripts below the root.
+/// Reads the Rust, Markdown, TOML and CI files under the root.
 ///
 /// # Errors
-/// When a folder or file cannot be read.
+/// Fails if a directory or file cannot be read.
 pub(super) fn read(root: &Path) -> Result<Vec<Source>> {
     let mut sources = Vec::new();
     read_folder(root, root, FOLDER_DEPTH, &mut sources)?;
@@ -143,7 +143,7 @@ fn long(sources: &[Source], over: usize, upto: usize) -> Vec<String> {
     found.map(|(source, lines)| format!("{}: {lines} lines", source.path)).collect()
 }
 
-/// `path:line` of the lines for which `breaks` is true, given the file, the line and the lines before it.
+/// Returns `path:line` for each line that `breaks` flags. It gets the file, the line and the preceding lines.
 fn lines(sources: &[Source], breaks: impl Fn(&Source, &str, &[&str]) -> bool) -> Vec<String> {
     let mut found = Vec::new();
     for source in sources {
@@ -154,7 +154,7 @@ fn lines(sources: &[Source], breaks: impl Fn(&Source, &str, &[&str]) -> bool) ->
     found
 }
 
-/// A line without its comment.
+/// Strips a line's comment.
 fn code(line: &str) -> &str {
     line.split("//").next().unwrap_or_default()
 }
@@ -184,7 +184,7 @@ impl Source {
         Self { path: path.to_owned(), text: text.to_owned() }
     }
 
-    /// Path from the root.
+    /// Returns the path relative to the root.
     pub(super) fn path(&self) -> &str {
         &self.path
     }
@@ -197,21 +197,21 @@ impl Source {
         self.path.ends_with(".rs")
     }
 
-    /// Whether what follows these lines is test code.
+    /// Returns whether the line after `before` is test code.
     fn is_test(&self, before: &[&str]) -> bool {
         let name = self.path.rsplit('/').next().unwrap_or_default();
         let file = name == "tests.rs" || self.path.starts_with("tests/") || self.path.contains("/tests/");
         self.path.ends_with(".rs") && (file || before.contains(&"mod tests {"))
     }
 
-    /// Whether it is built into the binary: Rust, and neither a test, nor what tests share, nor an example.
+    /// Returns whether the line after `before` is production Rust code, as opposed to tests, test helpers or examples.
     fn is_product(&self, before: &[&str]) -> bool {
         let tool = self.path.starts_with("crates/xtask/");
         let shared = self.path.ends_with("/testing.rs") || self.path.contains("/testing/");
         self.path.ends_with(".rs") && self.path.contains("/src/") && !tool && !shared && !self.is_test(before)
     }
 
-    /// Whether time is virtual there: a sleep takes no time and ends in the same order on every machine.
+    /// Returns whether the file runs in simulated time, where sleeps are instant and deterministic.
     fn is_simulated(&self) -> bool {
         self.path.starts_with("tests/sim/")
     }
@@ -224,7 +224,7 @@ impl Source {
         product && self.path.ends_with(".rs") && !self.is_test(before)
     }
 
-    /// Whether the line is written for readers: Markdown, or a doc comment.
+    /// Returns whether the line is documentation: Markdown or a doc comment.
     fn is_document(&self, line: &str) -> bool {
         self.path.ends_with(".md") || ["//!", "///"].iter().any(|mark| line.trim_start().starts_with(mark))
     }
@@ -235,7 +235,7 @@ mod tests {
     use super::*;
     use crate::workspace::Workspace;
 
-    /// Names of the rules that a file breaks.
+    /// Checks the names of the rules that a file violates.
     fn check(path: &str, text: &str, expect: &[&str]) {
         let workspace = Workspace::from_metadata(
             br#"{"packages":[],"workspace_members":[],"workspace_root":"/","resolve":{"nodes":[]}}"#,
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_held_to_the_rules() {
+    fn file_rules_are_enforced() {
         check("net/src/a.rs", "//! Duty.\nfn f() {}\n", &[]);
         check("net/src/a.rs", "fn f() {}\n", &["header"]);
         check("net/src/a.rs", &format!("//! Duty.\n{}", "\n".repeat(400)), &["length"]);
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn tests_await_events() {
+    fn tests_must_not_sleep() {
         let sleeping = |excuse: &str| format!("//! Duty.\n#[cfg(test)]\nmod tests {{\n{excuse}\nsleep(1);\n}}\n");
         check("net/src/a.rs", &sleeping(""), &["sleeping tests"]);
         check("net/src/a.rs", &sleeping("// awaited: the kernel tells no event"), &[]);
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn deciders_read_no_clock() {
+    fn pure_crates_read_no_clock() {
         let reads = "//! Duty.\nlet now = Instant::now();\n";
         check("crates/store/src/a.rs", reads, &["pure crates"]);
         check("crates/store/src/tests.rs", reads, &[]);

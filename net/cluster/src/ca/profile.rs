@@ -1,4 +1,4 @@
-//! What each kind of certificate says: names, uses, and which authority signs it.
+//! Certificate profiles: the names, key usages and signing CA for each kind of certificate.
 
 use std::{net::IpAddr, str::FromStr};
 
@@ -7,45 +7,46 @@ use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyUsagePurpose,
 use super::{CaError, CaKind, GROUPS_LIMIT};
 use crate::NodeId;
 
-/// Longest name in a certificate, in bytes: a DNS name's limit (RFC 1035 §2.3.4), and room for `system:node:`.
+/// Maximum name length in bytes: the DNS limit (RFC 1035 §2.3.4) plus the `system:node:` prefix.
 const NAME_LIMIT: usize = 272;
 
-/// A name a server answers to.
+/// A subject alternative name of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum San {
     /// A DNS name, with or without a leading `*.`.
     Dns(String),
-    /// An address.
+    /// An IP address.
     Ip(IpAddr),
 }
 
-/// A kind of certificate with its variable parts.
+/// A kind of certificate and its parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Profile {
-    /// A member, to other members: CN `system:node:<name>`, O `system:nodes`, URI `spiffe://<cluster>/node/<id>`.
+    /// A member's certificate for other members: CN `system:node:<name>`, O `system:nodes`, URI
+    /// `spiffe://<cluster>/node/<id>`.
     Node {
-        /// Id of the cluster.
+        /// The cluster ID.
         cluster: String,
-        /// Id of the node.
+        /// The node ID.
         id: NodeId,
-        /// Its Kubernetes Node name.
+        /// The Kubernetes Node name.
         name: String,
     },
-    /// A node's kubelet or another client, to the API: CN is the user, O are the groups.
+    /// An API client certificate, for a kubelet or a user. CN is the user name and each O is a group.
     Client {
         /// User name.
         user: String,
         /// Groups.
         groups: Vec<String>,
     },
-    /// An API server, to its clients.
+    /// An API server's serving certificate.
     Server {
-        /// Common name; shown to people, not checked by clients.
+        /// Common name. Informational; clients do not verify it.
         name: String,
-        /// Names and addresses clients may call it by.
+        /// The names and addresses that clients may connect to.
         sans: Vec<San>,
     },
-    /// The front proxy, to aggregated API servers.
+    /// The front proxy's client certificate for aggregated API servers.
     FrontProxy {
         /// User name that those servers expect.
         user: String,
@@ -53,7 +54,7 @@ pub enum Profile {
 }
 
 impl Profile {
-    /// The only authority that signs it.
+    /// Returns the CA that signs this profile.
     pub(super) fn authority(&self) -> CaKind {
         match self {
             Self::Node { .. } => CaKind::Node,
@@ -62,7 +63,7 @@ impl Profile {
         }
     }
 
-    /// Everything but the dates and the key.
+    /// Returns all certificate parameters except the validity period and the key.
     pub(super) fn params(&self) -> Result<CertificateParams, CaError> {
         use ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
         let (user, groups, sans, uses) = match self {
@@ -83,7 +84,7 @@ impl Profile {
             return Err(CaError::Groups(groups.len()));
         }
         for group in &groups {
-            // The last one stays: rcgen keeps one value per attribute. See `subject`.
+            // rcgen keeps only the last value of each attribute. The `subject` module handles multiple groups.
             params.distinguished_name.push(DnType::OrganizationName, checked(group)?);
         }
         params.subject_alt_names = sans;

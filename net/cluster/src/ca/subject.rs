@@ -1,6 +1,7 @@
-//! Certificates of a user with several groups. rcgen keeps one value per attribute of a name, and Kubernetes wants an
-//! organization (O) for each group: so the subject is written here, and the certificate signed again. DER: ITU-T X.690;
-//! certificates: RFC 5280 §4.1.
+//! Issues certificates for users with multiple groups.
+//!
+//! Kubernetes expects one organization (O) per group, but rcgen keeps one value per attribute. This module therefore
+//! encodes the subject itself and signs the certificate again. See ITU-T X.690 (DER) and RFC 5280 §4.1.
 
 use rcgen::{KeyPair, SigningKey};
 
@@ -16,14 +17,14 @@ const BIT_STRING: u8 = 0x03;
 const COMMON_NAME: [u8; 5] = [0x06, 3, 0x55, 4, 3];
 const ORGANIZATION: [u8; 5] = [0x06, 3, 0x55, 4, 10];
 
-/// ecdsa-with-SHA256 (RFC 5758 §3.2), which all our authorities sign by.
+/// ecdsa-with-SHA256 (RFC 5758 §3.2), which all cluster CAs use.
 const ALGORITHM: [u8; 12] = [SEQUENCE, 10, 0x06, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2];
 
-/// The same certificate with this user and these groups as its subject, signed by `key`.
+/// Replaces the certificate's subject with `user` and `groups`, and signs it with `key`.
 pub(super) fn replace(certificate: &[u8], user: &str, groups: &[String], key: &KeyPair) -> Result<Vec<u8>, CaError> {
     let parsed = parse_certificate(certificate).ok_or(CaError::Stored)?;
     let (whole, old) = (parsed.tbs_certificate.as_ref(), parsed.tbs_certificate.subject.as_raw());
-    // Both are parts of the certificate's bytes.
+    // Both slices point into the certificate's bytes.
     let at = old.as_ptr() as usize - whole.as_ptr() as usize;
     let body = [&whole[header(whole)..at], &name(user, groups), &whole[at + old.len()..]].concat();
     let body = value(SEQUENCE, &body);
@@ -39,7 +40,7 @@ fn name(user: &str, groups: &[String]) -> Vec<u8> {
     value(SEQUENCE, &attribute(COMMON_NAME, user).into_iter().chain(groups).collect::<Vec<_>>())
 }
 
-/// Tag, length, content.
+/// Encodes a DER tag, length and value.
 fn value(tag: u8, content: &[u8]) -> Vec<u8> {
     let length = content.len().to_be_bytes();
     let length = &length[content.len().leading_zeros() as usize / 8..];
@@ -49,7 +50,7 @@ fn value(tag: u8, content: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Bytes of tag and length in front of a value.
+/// Returns the size of a DER value's tag and length.
 fn header(value: &[u8]) -> usize {
     match value.get(1) {
         Some(long) if long & 0x80 != 0 => 2 + usize::from(long & 0x7f),

@@ -1,4 +1,4 @@
-//! Certificates say what their profile says, and nothing that a request says.
+//! Tests that certificate contents come from the profile and never from the CSR.
 
 use std::net::IpAddr;
 
@@ -26,7 +26,7 @@ fn client(user: &str, groups: &[&str]) -> Profile {
     Profile::Client { user: user.into(), groups: groups.iter().map(|group| group.to_string()).collect() }
 }
 
-/// Subject, alternative names, and whether it may be a server and a client.
+/// Checks the subject, the alternative names, and the server and client key usages.
 fn check(der: &[u8], subject: &str, names: &[&str], uses: (bool, bool)) {
     let certificate = parse_certificate(der).unwrap();
     assert_eq!(certificate.subject().to_string(), subject);
@@ -44,7 +44,7 @@ fn check(der: &[u8], subject: &str, names: &[&str], uses: (bool, bool)) {
 }
 
 #[test]
-fn each_profile_says_what_it_should() {
+fn certificates_match_their_profile() {
     let server = Profile::Server {
         name: "api".into(),
         sans: vec![San::Dns("kubernetes".into()), San::Ip(IpAddr::from([10, 43, 0, 1]))],
@@ -67,12 +67,12 @@ fn each_profile_says_what_it_should() {
         check(&issued.certificate, subject, &names, uses);
         assert_eq!(key::of_certificate(&issued.certificate), Some(issued.key.fingerprint()));
         assert!(is_signed_by(&issued.certificate, ca.certificate()));
-        assert!(!is_signed_by(&issued.certificate, self::ca(kind).certificate()), "another authority's");
+        assert!(!is_signed_by(&issued.certificate, self::ca(kind).certificate()), "verified against another CA");
     }
 }
 
 #[test]
-fn authorities_do_not_sign_for_each_other() {
+fn ca_rejects_profiles_of_other_cas() {
     for kind in [CaKind::Api, CaKind::FrontProxy] {
         assert!(matches!(ca(kind).issue(&node(), now(), YEAR), Err(CaError::WrongAuthority(_))));
     }
@@ -80,7 +80,7 @@ fn authorities_do_not_sign_for_each_other() {
 }
 
 #[test]
-fn names_that_cannot_stand_are_refused() {
+fn rejects_invalid_names() {
     let api = ca(CaKind::Api);
     for user in ["", "a b", "ümlaut", "line\nbreak", &"x".repeat(300)] {
         assert!(matches!(api.issue(&client(user, &[]), now(), YEAR), Err(CaError::Name(_))), "{user:?}");
@@ -90,7 +90,7 @@ fn names_that_cannot_stand_are_refused() {
 }
 
 #[test]
-fn every_group_stands_in_the_certificate() {
+fn certificate_contains_all_groups() {
     let api = ca(CaKind::Api);
     for count in [0, 1, 2, 64] {
         let groups: Vec<String> = (0..count).map(|number| format!("team-{number}")).collect();
@@ -106,7 +106,7 @@ fn every_group_stands_in_the_certificate() {
 }
 
 #[test]
-fn of_a_request_only_the_proven_key_counts() {
+fn uses_only_the_key_from_a_csr() {
     let ca = ca(CaKind::Node);
     let key = KeyPairP256::generate().unwrap();
     let mut greedy = CertificateParams::new(vec!["kubernetes".to_string()]).unwrap();
@@ -121,7 +121,7 @@ fn of_a_request_only_the_proven_key_counts() {
 }
 
 #[test]
-fn a_request_that_its_key_did_not_sign_is_refused() {
+fn rejects_csr_with_bad_signature() {
     let ca = ca(CaKind::Node);
     let good = csr(&KeyPairP256::generate().unwrap()).unwrap();
     let mut forged = good.clone();
@@ -132,7 +132,7 @@ fn a_request_that_its_key_did_not_sign_is_refused() {
 }
 
 #[test]
-fn an_authority_reads_back_and_signs_on() {
+fn stored_ca_round_trips_and_signs() {
     let first = ca(CaKind::Node);
     let again = Ca::from_bytes(&first.to_bytes()).unwrap();
     assert_eq!((again.kind(), again.certificate()), (first.kind(), first.certificate()));
@@ -146,7 +146,7 @@ fn an_authority_reads_back_and_signs_on() {
 }
 
 #[test]
-fn a_stock_verifier_accepts_a_client_within_its_dates_only() {
+fn standard_verifier_accepts_client_only_while_valid() {
     let api = ca(CaKind::Api);
     let issued = api.issue(&client("admin", &["system:masters"]), now(), YEAR).unwrap();
     let mut roots = RootCertStore::empty();

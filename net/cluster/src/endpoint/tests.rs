@@ -1,4 +1,4 @@
-//! Endpoints over real QUIC on loopback: who may talk, who may not, and what happens when that changes.
+//! Tests endpoint authorization and membership changes over real QUIC on loopback.
 
 use std::time::SystemTime;
 
@@ -18,7 +18,7 @@ fn serve_all(node: &Node) {
 }
 
 #[tokio::test]
-async fn pinned_peers_talk_both_ways() {
+async fn pinned_peers_call_each_other() {
     let nodes = voters(&authority(), 2);
     nodes.iter().for_each(serve_all);
     for (from, to) in [(0, 1), (1, 0)] {
@@ -29,7 +29,7 @@ async fn pinned_peers_talk_both_ways() {
     soon(nodes[0].endpoint.close()).await;
 }
 
-/// Answers as [`Echo`], and tells of signs of life.
+/// Responds like [`Echo`] and forwards received heartbeats.
 struct Ear(mpsc::Sender<(NodeId, u64)>);
 
 impl Serve for Ear {
@@ -43,7 +43,7 @@ impl Serve for Ear {
 }
 
 #[tokio::test]
-async fn signs_of_life_go_beside_a_connection_that_stands() {
+async fn heartbeats_need_an_open_connection() {
     let nodes = voters(&authority(), 2);
     let (tell, mut told) = mpsc::channel(2);
     nodes[1].endpoint.serve(Protocol::Raft, Arc::new(Ear(tell)));
@@ -57,7 +57,7 @@ async fn signs_of_life_go_beside_a_connection_that_stands() {
 }
 
 #[tokio::test]
-async fn gossip_hears_a_leaders_signs_of_life() {
+async fn gossip_receives_leader_heartbeats() {
     let nodes = voters(&authority(), 2);
     let (tell, mut told) = mpsc::channel(2);
     serve_all(&nodes[1]);
@@ -69,18 +69,18 @@ async fn gossip_hears_a_leaders_signs_of_life() {
 }
 
 #[tokio::test]
-async fn a_node_can_call_itself() {
+async fn node_can_call_itself() {
     let nodes = voters(&authority(), 1);
     serve_all(&nodes[0]);
     soon(nodes[0].call(nodes[0].id(), Protocol::Pipe, 0)).await.unwrap();
 }
 
 #[tokio::test]
-async fn an_unknown_key_is_refused_everywhere() {
+async fn rejects_unknown_key_on_all_protocols() {
     let ca = authority();
     let nodes = [Node::start(&ca), Node::start(&ca)];
     serve_all(&nodes[0]);
-    // It knows the member and is certified by the same authority; yet it is no member.
+    // This node knows the member and has a certificate from the same CA, but is not a member.
     nodes[1].peers.replace(vec![nodes[0].peer(Role::Voter)], &[]);
     for protocol in [Protocol::Raft, Protocol::Rpc, Protocol::Gossip, Protocol::Pipe] {
         assert!(soon(nodes[1].call(nodes[0].id(), protocol, 0)).await.is_err(), "{protocol:?}");
@@ -88,7 +88,7 @@ async fn an_unknown_key_is_refused_everywhere() {
 }
 
 #[tokio::test]
-async fn a_server_with_another_key_is_not_spoken_to() {
+async fn rejects_server_with_wrong_key() {
     let ca = authority();
     let nodes = voters(&ca, 2);
     serve_all(&nodes[1]);
@@ -100,7 +100,7 @@ async fn a_server_with_another_key_is_not_spoken_to() {
 }
 
 #[tokio::test]
-async fn a_role_opens_what_its_row_says() {
+async fn caller_table_is_enforced_per_role() {
     let nodes = voters(&authority(), 2);
     serve_all(&nodes[0]);
     for (role, protocol, method, expect) in [
@@ -115,7 +115,7 @@ async fn a_role_opens_what_its_row_says() {
         (Role::Voter, Protocol::Rpc, 0x300, false),
     ] {
         nodes[0].peers.replace(vec![nodes[1].peer(role)], &[]);
-        // The first call may meet the connection that the last change closed.
+        // The first call may use the connection that the last change closed.
         let _ = soon(nodes[1].call(nodes[0].id(), protocol, method)).await;
         let answer = soon(nodes[1].call(nodes[0].id(), protocol, method)).await;
         assert_eq!(answer.is_ok(), expect, "{role:?} {protocol:?} {method:#x}: {answer:?}");
@@ -123,7 +123,7 @@ async fn a_role_opens_what_its_row_says() {
 }
 
 #[tokio::test]
-async fn a_removed_peer_is_refused_at_once_and_for_ever() {
+async fn rejects_removed_peer_immediately_and_permanently() {
     let nodes = voters(&authority(), 2);
     nodes.iter().for_each(serve_all);
     let mut open = soon(nodes[1].endpoint.open(nodes[0].id(), Protocol::Rpc, Method(1))).await.unwrap();
@@ -132,7 +132,7 @@ async fn a_removed_peer_is_refused_at_once_and_for_ever() {
     soon(nodes[0].call(nodes[1].id(), Protocol::Rpc, 1)).await.unwrap();
     let gone = [nodes[1].removed()];
     nodes[0].peers.replace(vec![nodes[0].peer(Role::Voter)], &gone);
-    assert!(soon(open.receive()).await.is_err(), "the stream under way ends");
+    assert!(soon(open.receive()).await.is_err(), "the open stream is closed");
     assert!(soon(nodes[1].call(nodes[0].id(), Protocol::Rpc, 1)).await.is_err());
     let error = soon(nodes[0].call(nodes[1].id(), Protocol::Rpc, 1)).await.unwrap_err();
     assert!(error.contains("not a member"), "{error}");
@@ -141,7 +141,7 @@ async fn a_removed_peer_is_refused_at_once_and_for_ever() {
 }
 
 #[tokio::test]
-async fn between_members_dates_do_not_matter() {
+async fn members_ignore_certificate_expiry() {
     let ca = authority();
     let old = SystemTime::now() - Duration::from_secs(5 * 365 * 24 * 3600);
     let identity = || Arc::new(Identity::ephemeral(&mut rand::rng()).unwrap());
@@ -153,7 +153,7 @@ async fn between_members_dates_do_not_matter() {
 }
 
 #[tokio::test]
-async fn a_crashed_peer_is_reached_again_before_the_idle_timeout() {
+async fn reconnects_to_crashed_peer_before_idle_timeout() {
     let ca = authority();
     let crashing = tokio::runtime::Runtime::new().unwrap();
     let client = Node::start(&ca);
@@ -162,7 +162,7 @@ async fn a_crashed_peer_is_reached_again_before_the_idle_timeout() {
     serve_all(&old);
     let (id, address, identity) = (old.id(), old.address, old.identity.clone());
     soon(client.call(id, Protocol::Raft, 1)).await.unwrap();
-    // Its tasks end where they stand; no goodbye is said.
+    // Abort its tasks without closing connections.
     let ended = tokio::task::spawn_blocking(move || crashing.shutdown_timeout(Duration::from_secs(5)));
     soon(ended).await.unwrap();
     drop(old);
@@ -171,20 +171,20 @@ async fn a_crashed_peer_is_reached_again_before_the_idle_timeout() {
     serve_all(&again);
     let started = std::time::Instant::now();
     soon(async { while client.call(id, Protocol::Raft, 1).await.is_err() {} }).await;
-    assert!(started.elapsed() < Duration::from_secs(4), "the restarted node told that the old connection is gone");
+    assert!(started.elapsed() < Duration::from_secs(4), "the restarted node should reset the old connection");
 }
 
-/// Starts something on another runtime than the test's.
+/// Runs `start` inside another runtime.
 fn start_on<T>(runtime: &tokio::runtime::Runtime, start: impl FnOnce() -> T) -> T {
     let _guard = runtime.enter();
     start()
 }
 
 #[tokio::test]
-async fn the_second_address_is_tried_where_the_first_is_dead() {
+async fn falls_back_to_second_address() {
     let nodes = voters(&authority(), 2);
     serve_all(&nodes[0]);
-    // Bound, and never answers.
+    // A bound socket that never responds.
     let dead = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let mut peer = nodes[0].peer(Role::Voter);
     peer.addresses.insert(0, dead.local_addr().unwrap());
@@ -204,7 +204,7 @@ async fn many_calls_share_one_connection() {
 }
 
 #[tokio::test]
-async fn a_large_frame_passes_and_one_over_the_limit_does_not() {
+async fn enforces_frame_size_limit() {
     let nodes = voters(&authority(), 2);
     serve_all(&nodes[0]);
     let mut channel = soon(nodes[1].endpoint.open(nodes[0].id(), Protocol::Raft, Method(1))).await.unwrap();
@@ -216,7 +216,7 @@ async fn a_large_frame_passes_and_one_over_the_limit_does_not() {
 }
 
 #[tokio::test]
-async fn an_unserved_protocol_ends_the_stream() {
+async fn unserved_protocol_closes_the_stream() {
     let nodes = voters(&authority(), 2);
     assert!(soon(nodes[1].call(nodes[0].id(), Protocol::Raft, 1)).await.is_err());
 }

@@ -1,4 +1,4 @@
-//! Gossip from members: the served side of [`Protocol::Gossip`](crate::Protocol::Gossip).
+//! Receives gossip from members: the server side of [`Protocol::Gossip`](crate::Protocol::Gossip).
 
 use std::{
     collections::HashMap,
@@ -15,44 +15,45 @@ use tokio::sync::mpsc::{self, error::TrySendError};
 use super::{FORGET_AFTER, PULSE_PERIOD, transport::MESSAGE_LIMIT};
 use crate::{Caller, Channel, Method, NodeId, Serve};
 
-/// Puts what members send into the inbox of the gossip that runs at the time.
+/// Forwards members' messages to the inbox of the current gossip instance.
 #[derive(Debug, Default)]
 pub(super) struct Inbound {
     inbox: ArcSwapOption<mpsc::Sender<(NodeId, Bytes)>>,
     pub(super) heard: Arc<Heard>,
 }
 
-/// A member that sent signs of life, and none for so long, lives no more: three of them.
+/// A member that was sending heartbeats is dead after it misses three.
 const SILENT: Duration = PULSE_PERIOD.saturating_mul(3);
 
-/// After so long without any it is left to gossip: it may have gone back to a release that sends none.
+/// After this long without heartbeats, gossip decides again. The member may have been downgraded to a version that
+/// sends none.
 const FORGOTTEN: Duration = Duration::from_secs(20);
 
-/// When members last sent something themselves, over connections of their own keys: what nobody else can forge.
+/// Records when each member last sent something over its own authenticated connection. Other members cannot forge this.
 #[derive(Debug, Default)]
 pub struct Heard {
     all: Mutex<HashMap<NodeId, Instant>>,
-    /// Signs of life alone.
+    /// Heartbeat datagrams only.
     pulses: Mutex<HashMap<NodeId, Instant>>,
 }
 
 impl Heard {
-    /// When this one did, if it was lately.
+    /// Returns the time of the last contact from `node`, if it was recent.
     pub fn last(&self, node: NodeId) -> Option<Instant> {
         self.all.lock().get(&node).copied()
     }
 
-    /// Whether its signs of life come.
+    /// Returns whether heartbeats from `node` are arriving.
     pub(super) fn pulses(&self, node: NodeId) -> bool {
         self.pulses.lock().get(&node).is_some_and(|at| at.elapsed() < SILENT)
     }
 
-    /// Whether its signs of life have ended.
+    /// Returns whether heartbeats from `node` stopped recently.
     pub(super) fn has_fallen_silent(&self, node: NodeId) -> bool {
         self.pulses.lock().get(&node).is_some_and(|at| (SILENT..FORGOTTEN).contains(&at.elapsed()))
     }
 
-    /// This one has just sent something over a connection of its own key.
+    /// Records that `node` just sent something over its own authenticated connection.
     pub fn note(&self, node: NodeId) {
         note(&self.all, node);
     }
@@ -60,14 +61,14 @@ impl Heard {
 
 fn note(heard: &Mutex<HashMap<NodeId, Instant>>, node: NodeId) {
     let mut heard = heard.lock();
-    // Only who is new makes it larger.
+    // The map grows only on a new entry, so prune it then.
     if heard.insert(node, Instant::now()).is_none() {
         heard.retain(|_, at| at.elapsed() < FORGET_AFTER);
     }
 }
 
 impl Inbound {
-    /// From now on into this inbox.
+    /// Directs further messages to `inbox`.
     pub(super) fn connect(&self, inbox: mpsc::Sender<(NodeId, Bytes)>) {
         self.inbox.store(Some(Arc::new(inbox)));
     }
@@ -80,8 +81,8 @@ impl Serve for Inbound {
             while let Ok(Some(message)) = channel.receive_within(MESSAGE_LIMIT).await {
                 self.heard.note(node);
                 let Some(inbox) = self.inbox.load_full() else { return };
-                // A full inbox loses messages, as gossip allows. A closed one ends the stream: its sender opens another,
-                // which finds the gossip that runs by then.
+                // Drop the message if the inbox is full, which gossip tolerates. If the inbox is closed, end the
+                // stream. The sender then opens a new one, which reaches the next gossip instance.
                 if let Err(TrySendError::Closed(_)) = inbox.try_send((node, message)) {
                     return;
                 }

@@ -1,4 +1,5 @@
-//! Gossip to members: one long-lived channel each, fed by a short queue that loses what does not fit.
+//! Sends gossip to members, over one long-lived channel each. A short queue feeds each channel and drops messages when
+//! full.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -14,16 +15,16 @@ use crate::{Channel, Dial, Method, NodeId, Protocol};
 /// The one method of [`Protocol::Gossip`].
 const GOSSIP: Method = Method(0);
 
-/// Messages that may wait for one peer: a round's. Older gossip is worthless.
+/// Queue length per peer, enough for one round. Older gossip is useless.
 const QUEUE: usize = 4;
 
-/// A peer that takes no bytes for so long gets a new channel.
+/// The channel is reopened if a send blocks this long.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Pause after a peer could not be reached.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Senders, one task per peer; they end with it.
+/// One sender task per peer. The tasks stop when this is dropped.
 pub(super) struct Outbound {
     dial: Arc<dyn Dial>,
     queues: HashMap<NodeId, mpsc::Sender<Bytes>>,
@@ -35,10 +36,10 @@ impl Outbound {
         Self { dial, queues: HashMap::new(), tasks: JoinSet::new() }
     }
 
-    /// Sends a message, or loses it.
+    /// Queues a message, or drops it if the queue is full.
     pub(super) fn send(&mut self, to: NodeId, message: Bytes) {
         while self.tasks.try_join_next().is_some() {}
-        // A task ends with the membership of its peer.
+        // A task exits when its peer is no longer a member.
         self.queues.retain(|_, queue| !queue.is_closed());
         let queue = self.queues.entry(to).or_insert_with(|| {
             let (queue, messages) = mpsc::channel(QUEUE);

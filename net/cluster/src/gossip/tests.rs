@@ -1,4 +1,4 @@
-//! Three nodes over real QUIC: they find each other, notice a crash, and believe only members.
+//! Tests discovery, crash detection and membership filtering with three nodes over real QUIC.
 
 use std::time::Instant;
 
@@ -51,26 +51,26 @@ async fn three_nodes_converge_and_notice_a_crash() {
 }
 
 #[tokio::test]
-async fn who_pulses_stays_alive_although_gossip_is_rare() {
+async fn heartbeats_keep_node_live_despite_rare_gossip() {
     let nodes = voters(&authority(), 2);
     let gossips: Vec<_> = nodes.iter().map(|node| start(node, 1)).collect();
     until_live(&gossips[0], &ids(&nodes)).await;
     let mut live = gossips[0].live();
     live.mark_unchanged();
-    // Long enough for chitchat to doubt it, several times.
+    // Several times chitchat's failure detection timeout.
     let doubted = tokio::time::timeout(PULSE_PERIOD * 6, live.changed()).await;
     assert!(doubted.is_err(), "{:?}", live.borrow());
 }
 
 #[tokio::test]
-async fn only_members_are_believed() {
+async fn only_members_are_live() {
     let ca = authority();
     let nodes = voters(&ca, 3);
     let gossips: Vec<_> = nodes.iter().map(|node| start(node, 1)).collect();
     for gossip in &gossips {
         until_live(gossip, &ids(&nodes)).await;
     }
-    // The second still believes the third and relays it; the first does not any more.
+    // The second node still has the third as a member and relays its state. The first does not.
     nodes[0].peers.replace(
         nodes[..2].iter().map(|node| node.peer(Role::Voter)).collect(),
         &[Removed { id: nodes[2].id(), key: nodes[2].identity.fingerprint() }],
@@ -80,7 +80,7 @@ async fn only_members_are_believed() {
 }
 
 #[tokio::test]
-async fn a_member_that_comes_later_is_found() {
+async fn discovers_member_that_joins_later() {
     let ca = authority();
     let nodes = [Node::start(&ca), Node::start(&ca)];
     let gossips: Vec<_> = nodes.iter().map(|node| start(node, 1)).collect();
@@ -92,7 +92,7 @@ async fn a_member_that_comes_later_is_found() {
 }
 
 #[tokio::test]
-async fn who_does_not_vote_stands_aside_until_it_does() {
+async fn non_voter_does_not_gossip_until_promoted() {
     let nodes = voters(&authority(), 3);
     let with_last = |role| {
         let members = nodes[..2].iter().map(|node| node.peer(Role::Voter)).chain([nodes[2].peer(role)]);
@@ -116,13 +116,13 @@ async fn who_does_not_vote_stands_aside_until_it_does() {
 }
 
 #[tokio::test]
-async fn gossip_that_breaks_starts_anew() {
+async fn restarts_after_failure() {
     let ca = authority();
     let nodes = voters(&ca, 2);
     let gossips: Vec<_> = nodes.iter().map(|node| start(node, 1)).collect();
     until_live(&gossips[1], &ids(&nodes)).await;
     gossips[0].fault.notify_one();
-    // Only gossip that runs finds a member that comes later.
+    // Discovering a new member shows that gossip is running.
     let later = Node::start(&ca);
     introduce(&[&nodes[0], &later], &[]);
     let _gossip = start(&later, 1);

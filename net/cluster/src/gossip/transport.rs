@@ -1,10 +1,10 @@
-//! Shows members as addresses to chitchat, and its messages as bytes to members.
+//! Adapts chitchat's UDP transport to channels between members.
 //!
-//! A member's address is made from its id, so none is ever learnt from gossip. Chitchat keeps its codec to itself but
-//! for its UDP socket; so each message makes a loop through a pair of loopback sockets, of which one is chitchat's.
+//! A member's gossip address is derived from its ID, so no address is learned from gossip. Chitchat exposes its codec
+//! only through its UDP socket, so each message passes through a pair of loopback sockets, one of which is chitchat's.
 //!
-//! An exchange tells both sides everything, whoever begins it: a member that began one within the last interval is not
-//! called on again. In small clusters, where everybody calls on everybody, that is half of all messages.
+//! An exchange updates both sides regardless of which one starts it. A member that started one within the last interval
+//! is therefore not contacted. This halves the traffic in small clusters, where all nodes contact each other.
 
 use std::{
     collections::HashMap,
@@ -34,37 +34,38 @@ use crate::{Dial, NodeId, socket::udp::awaited};
 /// Chitchat's largest message, in bytes (its own limit, that of UDP).
 pub(super) const MESSAGE_LIMIT: usize = 65_507;
 
-/// First bytes of a chitchat message: its magic number. What lacks them is not worth the loop.
+/// The magic number that starts a chitchat message. Messages without it are dropped before the loopback.
 const MAGIC: [u8; 2] = 45_139u16.to_le_bytes();
 
-/// Loopback delivers at once; a message that has not come out by then was malformed.
+/// Loopback delivery is immediate, so a message that has not been decoded by then was malformed.
 const LOOP_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// Prefix of the addresses that stand for nodes: a unique local one (RFC 4193), routed nowhere.
+/// Prefix of the synthetic node addresses. It is a unique local prefix (RFC 4193) that is never routed.
 const PREFIX: u128 = 0xfd6d_6573_6800_0000 << 64;
 
-/// Rounds from one exchange to the next with a member whose signs of life come.
+/// Rounds between exchanges with a member whose heartbeats are arriving.
 const ROUNDS_NEAR: u32 = 10;
 
-/// Stands for a port, which chitchat's addresses have.
+/// A placeholder, because chitchat's addresses need a port.
 const PORT: u16 = 1;
 
-/// The address that stands for a node.
+/// Returns a node's synthetic address.
 pub(super) fn address_of(node: NodeId) -> SocketAddr {
     (Ipv6Addr::from(PREFIX | u128::from(node.0)), PORT).into()
 }
 
-/// The node that an address stands for.
+/// Returns the node for a synthetic address.
 pub(super) fn node_at(address: SocketAddr) -> Option<NodeId> {
     let SocketAddr::V6(v6) = address else { return None };
     let node = NodeId(u128::from(*v6.ip()) as u64);
     (address_of(node) == address).then_some(node)
 }
 
-/// Whether a member counts as alive and shows it by itself. With such a one an exchange in [`ROUNDS_NEAR`] is enough.
+/// Returns whether a member is live and sending heartbeats. Such a member needs only one exchange per
+/// [`ROUNDS_WITH_HEARTBEATS`].
 type IsNear = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 
-/// Carries chitchat's messages over [`Dial`]; opened once.
+/// Carries chitchat's messages over [`Dial`]. Can be opened only once.
 pub(super) struct Messages {
     dial: Arc<dyn Dial>,
     own: NodeId,
@@ -74,7 +75,7 @@ pub(super) struct Messages {
 }
 
 impl Messages {
-    /// `interval`: between two rounds of gossip.
+    /// `interval` is the time between gossip rounds.
     pub(super) fn new(
         dial: Arc<dyn Dial>,
         own: NodeId,
@@ -89,7 +90,7 @@ impl Messages {
 #[async_trait]
 impl Transport for Messages {
     async fn open(&self, _: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
-        let inbox = self.inbox.lock().take().context("opened once")?;
+        let inbox = self.inbox.lock().take().context("the gossip transport is already open")?;
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let codec = Codec::open(any).await?;
         let codec_address = codec.local_addr()?;
@@ -119,24 +120,25 @@ struct MemberSocket {
     outbound: Outbound,
     inbox: mpsc::Receiver<(NodeId, Bytes)>,
     begun: Begun,
-    /// With whom this node began one within [`ROUNDS_NEAR`], and who did: that one has the next turn, too.
+    /// Exchanges within [`ROUNDS_WITH_HEARTBEATS`] that this node started (`called`) and that the peer started
+    /// (`caller`). The side that started one also starts the next.
     called: Begun,
     caller: Begun,
     is_near: IsNear,
-    /// Chitchat's end of the loop.
+    /// Chitchat's end of the loopback pair.
     codec: Codec,
-    /// Our end, connected to it: nobody else is heard.
+    /// Our end of the loopback pair. It is connected, so it receives from no other socket.
     tap: UdpSocket,
     tap_address: SocketAddr,
     buffer: Box<[u8]>,
-    /// Whose message is within the loop, and until when; at most one.
+    /// The sender and deadline of the one message that is in the loopback.
     within: Option<(NodeId, Instant)>,
 }
 
-/// Which members began an exchange, and when.
+/// Records when recent exchanges with each member started.
 struct Begun {
     interval: Duration,
-    /// Only those of the last interval, so no more than the inbox lets through in that time.
+    /// Holds only the last interval, so the inbox's throughput bounds its size.
     by: HashMap<NodeId, Instant>,
 }
 
@@ -153,7 +155,7 @@ impl Begun {
 }
 
 impl MemberSocket {
-    /// Whether this node begins an exchange with a member now.
+    /// Returns whether this node should start an exchange with a member now.
     fn take_turn(&mut self, node: NodeId, now: Instant) -> bool {
         let rests = (self.is_near)(node) && (self.called.lately(node, now) || self.caller.lately(node, now));
         let is_due = !rests && !self.begun.lately(node, now);
@@ -164,7 +166,7 @@ impl MemberSocket {
     }
 }
 
-/// What came out of the loop: there at once as a rule, so that nobody has to be woken for it.
+/// Reads from the loopback. The data is usually ready, which avoids a wake-up.
 async fn receive(tap: &UdpSocket, buffer: &mut [u8]) -> io::Result<usize> {
     loop {
         match tap.recv(buffer) {
@@ -189,14 +191,14 @@ impl Socket for MemberSocket {
         }
         let outcome = self.codec.send(self.tap_address, envelope).await?;
         let length = timeout(LOOP_TIMEOUT, receive(&self.tap, &mut self.buffer)).await??;
-        // A forged address stands for nobody; what would go there is lost.
+        // Drop messages to a forged address, which maps to no node.
         if let Some(node) = node_at(to).filter(|node| *node != self.own) {
             self.outbound.send(node, Bytes::copy_from_slice(&self.buffer[..length]));
         }
         Ok(outcome)
     }
 
-    /// May be cancelled at any await: what is within the loop is remembered.
+    /// Cancel-safe: the message in the loopback is tracked in `self`.
     async fn recv(&mut self) -> anyhow::Result<RecvOutcome> {
         loop {
             if let Some((node, deadline)) = self.within {
@@ -204,7 +206,7 @@ impl Socket for MemberSocket {
                 match received {
                     Ok(outcome) => {
                         let outcome = outcome?;
-                        // Other processes of this machine may knock; they are not heard.
+                        // Ignore datagrams from other local processes.
                         if outcome.from_addr == self.tap_address {
                             self.within = None;
                             if matches!(outcome.envelope.message, ChitchatMessage::Syn { .. }) {
@@ -217,7 +219,7 @@ impl Socket for MemberSocket {
                     Err(_) => self.within = None,
                 }
             } else {
-                let (node, message) = self.inbox.recv().await.context("gossip stops")?;
+                let (node, message) = self.inbox.recv().await.context("gossip is stopping")?;
                 if message.starts_with(&MAGIC) {
                     self.tap.send(&message)?;
                     self.within = Some((node, Instant::now() + LOOP_TIMEOUT));
@@ -232,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_began_an_exchange_is_not_called_on_within_the_interval() {
+    fn skips_member_that_recently_started_an_exchange() {
         let (one, other, start) = (NodeId(1), NodeId(2), Instant::now());
         let mut begun = Begun { interval: Duration::from_millis(300), by: HashMap::new() };
         begun.note(one, start);
@@ -241,11 +243,11 @@ mod tests {
             assert_eq!((begun.lately(one, now), begun.lately(other, now)), (lately, false), "{after}");
         }
         begun.note(other, start + Duration::from_millis(300));
-        assert_eq!(begun.by.len(), 1, "the old one is forgotten");
+        assert_eq!(begun.by.len(), 1, "the old entry expires");
     }
 
     #[test]
-    fn an_address_stands_for_one_node() {
+    fn address_maps_to_one_node() {
         let node = NodeId(0x00ab_cdef_0123_4567);
         assert_eq!(node_at(address_of(node)), Some(node));
         for other in ["10.0.0.1:1", "[fd00::1]:1", "[fd6d:6573:6800::1]:2"] {

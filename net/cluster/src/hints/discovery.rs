@@ -24,7 +24,7 @@ use crate::{
     key::sha256,
 };
 
-/// The first byte. It follows the kinds of sealed datagrams, and lacks QUIC's fixed bit.
+/// The first byte. It continues the numbering of the encrypted datagram kinds and does not have QUIC's fixed bit set.
 const KIND: u8 = 9;
 
 /// Bytes before the tag.
@@ -36,13 +36,13 @@ const LENGTH: usize = HEADER + 16;
 /// Flag: the receiver should send its own announcement back.
 const WANTS_REPLY: u8 = 1;
 
-/// Most control ports that an announcement is sent to. Nearly every cluster uses one.
+/// Maximum number of control ports that an announcement is sent to. Nearly every cluster uses one.
 const PORTS_MAX: usize = 8;
 
 /// In a cluster with more members than this, only voters reply.
 const ALL_REPLY_MAX: usize = 32;
 
-/// Shortest time between two replies to one member.
+/// Minimum interval between replies to one member.
 const REPLY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// All nodes on the link (RFC 4291 §2.7.1).
@@ -78,7 +78,7 @@ impl Announcement {
         NodeId(u64::from_be_bytes([a, b, c, d, e, f, g, h]))
     }
 
-    /// The sender's control address, if the member with this key made the announcement for this source IP.
+    /// Returns the sender's control address, if the member with this key made the announcement for this source IP.
     pub(crate) fn verify(&self, cluster: &str, key: KeyFingerprint, source: IpAddr) -> Option<SocketAddr> {
         let from = SocketAddr::new(source.to_canonical(), u16::from_be_bytes([self.0[2], self.0[3]]));
         (Self::new(cluster, (self.node(), key), from, self.0[1]) == *self).then_some(from)
@@ -93,7 +93,7 @@ pub struct Discovery {
 }
 
 impl Discovery {
-    /// For a member of the cluster with this id.
+    /// Creates the discovery service for a member of the cluster with this ID.
     pub fn new(endpoint: Endpoint, cluster: String) -> Self {
         Self { endpoint, cluster }
     }
@@ -164,7 +164,7 @@ impl Discovery {
     }
 }
 
-/// The address that reaches every host on this interface's link.
+/// Returns the address that reaches every host on this interface's link.
 fn everyone(local: &LocalAddress, port: u16) -> Option<SocketAddr> {
     let index = local.broadcast_interface?;
     match local.network {
@@ -181,7 +181,7 @@ mod tests {
     const MEMBER: (NodeId, KeyFingerprint) = (NodeId(7), KeyFingerprint([3; 32]));
 
     #[test]
-    fn an_announcement_counts_only_unchanged_and_for_its_cluster_key_and_source() {
+    fn announcement_is_bound_to_cluster_key_and_source() {
         let from: SocketAddr = "10.0.0.7:7443".parse().unwrap();
         let announcement = Announcement::new("c1", MEMBER, from, WANTS_REPLY);
         assert_eq!(announcement.0[..HEADER], [9, 1, 0x1d, 0x13, 0, 0, 0, 0, 0, 0, 0, 7]);

@@ -1,4 +1,4 @@
-//! The [`HINTS`] call: a member says where it is, and asks where the members are that it cannot reach.
+//! The [`HINTS`] call: a member reports its own addresses and requests those of the members that it cannot reach.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use super::Source;
 use crate::{Channel, ChannelError, Dial, DialError, Endpoint, NodeId, Protocol, calls::HINTS};
 
-/// Most members asked for in one call: all voters, even in the middle of a membership change.
+/// Maximum members per request. Covers all voters, even during a membership change.
 const WANTED_MAX: usize = 16;
 
 /// Largest request or response, in bytes: [`WANTED_MAX`] members with all their addresses fit.

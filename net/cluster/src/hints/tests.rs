@@ -1,4 +1,4 @@
-//! The hint table, and real endpoints on loopback that move.
+//! Tests the hint table, and real loopback endpoints that change address.
 
 use std::{net::UdpSocket, time::SystemTime};
 
@@ -37,7 +37,7 @@ fn table(voter: &str) -> Arc<Hints> {
 }
 
 #[test]
-fn only_an_address_that_a_member_could_have_becomes_a_hint() {
+fn ignores_invalid_addresses() {
     let rows = [
         ("10.0.0.1:1", "10.0.9.2:1", Some("10.0.9.2:1")),
         ("10.0.0.1:1", "[::ffff:10.0.9.2]:1", Some("10.0.9.2:1")),
@@ -59,7 +59,7 @@ fn only_an_address_that_a_member_could_have_becomes_a_hint() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hints_are_bounded_in_number_and_rate_and_hearsay_evicts_nothing_else() {
+async fn hints_are_bounded_and_rate_limited_per_source() {
     let hints = table("10.0.0.1:1");
     hints.add(MEMBER, Source::Claimed, &addresses(&["10.1.0.1:1"]));
     hints.add(MEMBER, Source::Reported, &addresses(&["10.2.0.1:1", "10.2.0.2:1", "10.2.0.3:1"]));

@@ -1,4 +1,4 @@
-//! Joining over real QUIC, against a fake [`Admission`].
+//! Tests joining over real QUIC against a fake [`Admission`].
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -13,7 +13,7 @@ use crate::{
     wire::{WIRE, WireRange},
 };
 
-/// Gives the refusals one after the other, then admits.
+/// Returns each of `refusals` in turn, then admits.
 struct Fake {
     ca: Ca,
     answer_ca: Ca,
@@ -104,7 +104,7 @@ impl Lab {
 }
 
 #[tokio::test]
-async fn a_machine_with_a_token_joins_and_may_ask_again() {
+async fn joins_with_token_and_can_repeat() {
     let lab = lab(vec![]);
     for _ in 0..2 {
         let answer = lab.join().await.unwrap();
@@ -115,7 +115,7 @@ async fn a_machine_with_a_token_joins_and_may_ask_again() {
 }
 
 #[tokio::test]
-async fn a_member_may_ask_too() {
+async fn member_can_repeat_join() {
     let lab = lab(vec![]);
     let key = lab.joiner.fingerprint();
     let peer = crate::Peer { id: lab.joiner.id(), key, addresses: vec![], role: Role::Worker, name: "n2".into() };
@@ -124,7 +124,7 @@ async fn a_member_may_ask_too() {
 }
 
 #[tokio::test]
-async fn a_removed_id_or_key_is_refused_before_anybody_is_asked() {
+async fn rejects_removed_id_or_key_before_admission() {
     for by_id in [true, false] {
         let lab = lab(vec![]);
         let own = (lab.joiner.id(), lab.joiner.fingerprint());
@@ -137,7 +137,7 @@ async fn a_removed_id_or_key_is_refused_before_anybody_is_asked() {
 }
 
 #[tokio::test]
-async fn every_refusal_arrives_with_its_remedy() {
+async fn each_rejection_suggests_a_fix() {
     let id = TokenId([1; 5]);
     let range = WireRange { oldest: 8, newest: 9 };
     for (refusal, word) in [
@@ -157,14 +157,14 @@ async fn every_refusal_arrives_with_its_remedy() {
 }
 
 #[tokio::test]
-async fn a_busy_cluster_is_asked_again() {
+async fn retries_when_cluster_is_busy() {
     let lab = lab(vec![JoinRefusal::Busy { retry_after_ms: 1 }]);
     lab.join().await.unwrap();
     assert_eq!(lab.fake.asked.load(Ordering::SeqCst), 2);
 }
 
 #[tokio::test]
-async fn who_does_not_vote_names_the_voters_and_they_are_asked() {
+async fn non_voter_redirects_to_voters() {
     let ca = authority();
     let voter = lab_with(fake(&ca, vec![]));
     let elsewhere = JoinRefusal::elsewhere(&[voter.server.address]);
@@ -176,7 +176,7 @@ async fn who_does_not_vote_names_the_voters_and_they_are_asked() {
 }
 
 #[tokio::test]
-async fn the_secret_is_not_shown_to_another_cluster() {
+async fn secret_is_not_sent_to_another_cluster() {
     let mut lab = lab(vec![]);
     lab.token = Token::create(&authority().fingerprint(), &mut rand::rng());
     let error = lab.join().await.unwrap_err();
@@ -186,8 +186,8 @@ async fn the_secret_is_not_shown_to_another_cluster() {
 }
 
 #[tokio::test]
-async fn an_impostor_that_shows_the_right_authority_is_not_told_the_secret() {
-    // Its certificate is of another authority; it only passes the right one along.
+async fn secret_is_not_sent_to_impostor_with_copied_ca() {
+    // The impostor's certificate is from another CA, but it presents the real CA certificate.
     let (real, own) = (authority(), authority());
     let impostor = Node::start(&own);
     let certificate = own
@@ -206,7 +206,7 @@ fn node_profile(node: &Node) -> Profile {
 }
 
 #[tokio::test]
-async fn an_answer_under_another_authority_is_not_trusted() {
+async fn rejects_response_from_another_ca() {
     let fake = Fake {
         ca: authority(),
         answer_ca: authority(),
@@ -219,7 +219,7 @@ async fn an_answer_under_another_authority_is_not_trusted() {
 }
 
 #[tokio::test]
-async fn a_request_that_breaks_a_rule_never_reaches_admission() {
+async fn invalid_request_never_reaches_admission() {
     let lab = lab(vec![]);
     let good = request(&lab.token);
     for (bad, word) in [
@@ -235,7 +235,7 @@ async fn a_request_that_breaks_a_rule_never_reaches_admission() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_told_with_the_address() {
+async fn unreachable_error_includes_address() {
     let mut lab = lab(vec![]);
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     lab.server.address = silent.local_addr().unwrap();
@@ -246,7 +246,7 @@ async fn nobody_there_is_told_with_the_address() {
 }
 
 #[tokio::test]
-async fn a_node_that_admits_nobody_says_so() {
+async fn reports_node_that_accepts_no_joins() {
     let ca = authority();
     let server = Node::start(&ca);
     let token = Token::create(&ca.fingerprint(), &mut rand::rng());

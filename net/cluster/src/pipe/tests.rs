@@ -1,10 +1,10 @@
-//! Bytes through a worker to a voter over real TCP and QUIC: half-close, failover, no voter at all.
+//! Tests forwarding from a worker to a voter over real TCP and QUIC, including half-close and failover.
 
 use super::*;
 use crate::Role;
 use crate::testing::{Node, authority, soon};
 
-/// Says its name, repeats what it hears, and says goodbye when the client has finished.
+/// After the client finishes, sends its name, echoes the input and sends "bye".
 struct Repeat(&'static str);
 
 impl AcceptStream for Repeat {
@@ -35,7 +35,7 @@ impl Drop for Lab {
     }
 }
 
-/// A worker that pipes to two voters, of which those named serve.
+/// Starts a worker and two voters. Only the voters in `serving` accept pipes.
 async fn lab(serving: &[(usize, &'static str)]) -> Lab {
     let ca = authority();
     let worker = Node::start(&ca);
@@ -59,7 +59,7 @@ async fn lab(serving: &[(usize, &'static str)]) -> Lab {
 async fn ask(lab: &Lab, text: &[u8]) -> Vec<u8> {
     soon(async {
         let mut client = TcpStream::connect(lab.address).await.unwrap();
-        // Both directions at once, or a large text would fill all buffers.
+        // Read and write concurrently, or a large payload would fill all buffers and deadlock.
         let (mut reader, mut writer) = client.split();
         let mut answer = Vec::new();
         let write = async {
@@ -73,7 +73,7 @@ async fn ask(lab: &Lab, text: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn bytes_pass_unchanged_and_a_half_close_reaches_the_other_end() {
+async fn forwards_bytes_and_half_close() {
     let lab = lab(&[(0, ""), (1, "")]).await;
     let large: Vec<u8> = (0..3_000_000u32).map(|byte| byte as u8).collect();
     for text in [b"".as_slice(), b"hello", &large] {
@@ -90,7 +90,7 @@ async fn connections_spread_over_the_voters() {
 }
 
 #[tokio::test]
-async fn the_next_voter_is_tried_where_one_does_not_serve() {
+async fn fails_over_to_next_voter() {
     let lab = lab(&[(1, "b")]).await;
     for _ in 0..4 {
         assert_eq!(ask(&lab, b"hello").await, b"bhellobye");

@@ -1,4 +1,4 @@
-//! A socket that QUIC shares with other datagrams. Main type: [`Sifted`].
+//! Demultiplexes a socket that QUIC shares with other datagrams.
 
 use std::{
     fmt::{self, Debug, Formatter},
@@ -16,17 +16,16 @@ use quinn::{
 
 use crate::cipher::is_quic;
 
-/// Takes a datagram that is not QUIC's, with its source; must be quick.
+/// Handles a non-QUIC datagram and its source. Must not block.
 type Other = Box<dyn Fn(&[u8], SocketAddr) + Send + Sync>;
 
-/// See the module.
+/// A socket wrapper that passes only QUIC packets to quinn.
 pub(crate) struct Sifted {
     socket: Arc<dyn AsyncUdpSocket>,
     other: Other,
 }
 
 impl Sifted {
-    /// Over this socket.
     pub(crate) fn new(
         socket: Arc<dyn AsyncUdpSocket>,
         other: impl Fn(&[u8], SocketAddr) + Send + Sync + 'static,
@@ -35,7 +34,7 @@ impl Sifted {
     }
 }
 
-/// Takes out of what the kernel joined all that is not QUIC's; tells how many bytes are left, which stand at the beginning.
+/// Passes the non-QUIC datagrams of a GRO batch to `other` and compacts the rest. Returns the remaining length.
 fn sift(datagrams: &mut [u8], stride: usize, other: impl Fn(&[u8])) -> usize {
     let mut kept = 0;
     for start in (0..datagrams.len()).step_by(stride.max(1)) {
@@ -52,7 +51,7 @@ fn sift(datagrams: &mut [u8], stride: usize, other: impl Fn(&[u8])) -> usize {
 
 impl Debug for Sifted {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Sifted").field(&self.socket).finish()
+        f.debug_tuple("DemuxSocket").field(&self.socket).finish()
     }
 }
 
@@ -101,7 +100,7 @@ mod tests {
 
     use super::*;
 
-    /// Datagrams by their first letter: small ones are not QUIC's.
+    /// Each datagram is identified by its first letter. Lower-case ones are not QUIC.
     fn check(datagrams: &str, stride: usize, kept: &str, others: &[&str]) {
         let taken = Arc::new(Mutex::new(Vec::new()));
         let taker = taken.clone();
@@ -117,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_quics_goes_elsewhere_wherever_it_stands() {
+    fn separates_non_quic_datagrams_at_any_position() {
         check("", 0, "", &[]);
         check("AAA", 3, "AAA", &[]);
         check("aaa", 3, "", &["aaa"]);

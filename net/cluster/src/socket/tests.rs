@@ -1,4 +1,4 @@
-//! The real endpoint over a network of channels, which loses every tenth datagram.
+//! Tests the real endpoint over an in-memory network that drops every tenth datagram.
 
 use std::{
     collections::HashMap,
@@ -17,7 +17,7 @@ use crate::{
     testing::{Echo, Node, authority, certificate, introduce, soon},
 };
 
-/// Datagrams under way to one end; more are lost.
+/// Queue length per endpoint. Further datagrams are dropped.
 const QUEUE: usize = 1024;
 
 type Datagram = (SocketAddr, Vec<u8>);
@@ -69,7 +69,7 @@ impl Datagrams for End {
 }
 
 #[tokio::test]
-async fn an_endpoint_runs_over_any_network_and_survives_its_losses() {
+async fn endpoint_works_over_lossy_custom_transport() {
     let ca = authority();
     let network = Arc::new(Network::default());
     let node = |address: &str| {

@@ -1,7 +1,7 @@
-//! The UDP socket beneath QUIC. Main type: [`Udp`].
+//! The UDP socket under QUIC.
 //!
-//! The kernel wakes whoever waits to write after each packet that has left. So that is awaited only once a packet does not
-//! fit: quinn's own socket always does, which makes two events of each packet.
+//! The kernel signals writability after every sent packet. Quinn's own socket always subscribes to that, which doubles
+//! the events per packet. This socket waits for writability only after a send would block.
 
 use std::{
     future::Future,
@@ -22,7 +22,7 @@ use quinn::{
 };
 use tokio::io::{Interest, unix::AsyncFd};
 
-/// A file or socket whose events are awaited by the runtime that calls this.
+/// Registers a file or socket with the calling runtime's reactor.
 #[expect(
     deprecated,
     reason = "the replacement is unsafe, which is forbidden here; files and sockets own their descriptors"
@@ -31,21 +31,19 @@ pub fn awaited<T: AsRawFd>(owner: T, interest: Interest) -> io::Result<AsyncFd<T
     AsyncFd::with_interest(owner, interest)
 }
 
-/// A socket that knows whether the kernel takes more.
+/// A socket with a flag for whether its send buffer is full.
 #[derive(Debug)]
 pub struct Room {
-    /// The socket.
     pub socket: UdpSocket,
     full: AtomicBool,
 }
 
 impl Room {
-    /// Of this socket.
     pub fn of(socket: UdpSocket) -> Arc<Self> {
         Arc::new(Self { socket, full: false.into() })
     }
 
-    /// Looks at what came of sending.
+    /// Records whether a send would have blocked, and passes the result on.
     pub fn note(&self, sent: io::Result<()>) -> io::Result<()> {
         if sent.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock) {
             self.full.store(true, Ordering::Relaxed);
@@ -53,7 +51,7 @@ impl Room {
         sent
     }
 
-    /// Until the kernel takes more.
+    /// Waits until the socket is writable.
     pub async fn more(&self) -> io::Result<()> {
         let _ = awaited(self.socket.try_clone()?, Interest::WRITABLE)?.writable().await?;
         self.full.store(false, Ordering::Relaxed);
@@ -67,7 +65,7 @@ impl AsRawFd for Room {
     }
 }
 
-/// See the module.
+/// A UDP socket for quinn.
 #[derive(Debug)]
 pub(crate) struct Udp {
     socket: AsyncFd<Arc<Room>>,
@@ -75,7 +73,7 @@ pub(crate) struct Udp {
 }
 
 impl Udp {
-    /// Over a bound socket, within the runtime that will read it.
+    /// Wraps a bound socket. Call this on the runtime that will read it.
     pub(crate) fn new(socket: UdpSocket) -> io::Result<Self> {
         let state = UdpSocketState::new((&socket).into())?;
         Ok(Self { socket: awaited(Room::of(socket), Interest::READABLE)?, state })
@@ -128,14 +126,13 @@ impl AsyncUdpSocket for Udp {
     }
 }
 
-/// Asked before each packet: waits for the kernel to take more only after one did not fit.
+/// Polled before each packet. Waits for writability only after a send would have blocked.
 pub struct Writable {
     room: Arc<Room>,
     waiting: Option<Pin<Box<dyn Future<Output = io::Result<()>> + Send + Sync>>>,
 }
 
 impl Writable {
-    /// For this socket.
     pub fn new(room: Arc<Room>) -> Self {
         Self { room, waiting: None }
     }
@@ -165,7 +162,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_carries_and_room_is_awaited_only_after_a_packet_did_not_fit() {
+    async fn waits_for_writability_only_after_would_block() {
         let [near, far] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").expect("a port"));
         let to = far.local_addr().expect("an address");
         let near = Arc::new(Udp::new(near).expect("a socket"));
@@ -175,10 +172,10 @@ mod tests {
         assert_eq!(far.recv(&mut buffer).expect("arrives"), 4);
         let mut poller = near.clone().create_io_poller();
         let mut idle = Context::from_waker(std::task::Waker::noop());
-        assert!(poller.as_mut().poll_writable(&mut idle).is_ready(), "nothing is asked of the kernel");
+        assert!(poller.as_mut().poll_writable(&mut idle).is_ready(), "ready without a system call");
         let full = Err(io::Error::from(ErrorKind::WouldBlock));
         near.socket.get_ref().note(full).expect_err("passed on");
-        std::future::poll_fn(|context| poller.as_mut().poll_writable(context)).await.expect("there is room again");
+        std::future::poll_fn(|context| poller.as_mut().poll_writable(context)).await.expect("writable again");
         assert!(!near.socket.get_ref().full.load(Ordering::Relaxed));
         let answer = near.local_addr().expect("an address");
         far.send_to(b"answer", answer).expect("sent");

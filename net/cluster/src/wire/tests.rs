@@ -1,4 +1,4 @@
-//! Stored samples of each version, and garbage.
+//! Tests decoding of stored samples of each version, and of invalid input.
 
 use super::*;
 use crate::{Role, codec};
@@ -51,7 +51,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn the_first_version_of_each_message_is_read_for_ever() {
+fn decodes_v1_messages() {
     assert_eq!(hex(&encode_request(request())), REQUEST_V1);
     assert_eq!(hex(&encode_reply(Ok(answer()))), ANSWER_V1);
     let (ours, theirs) = ("a".to_string(), "b".to_string());
@@ -75,16 +75,16 @@ fn the_first_version_of_each_message_is_read_for_ever() {
 }
 
 #[test]
-fn what_was_encoded_is_decoded() {
+fn messages_round_trip() {
     assert_eq!(decode_request(&encode_request(request())), Ok(request()));
     assert_eq!(decode_reply(&encode_reply(Ok(answer()))), Ok(Ok(answer())));
 }
 
 #[test]
-fn cut_lengthened_and_unknown_messages_are_refused() {
+fn rejects_truncated_padded_and_unknown_messages() {
     let good = encode_request(request());
     for cut in 0..good.len() {
-        assert!(decode_request(&good[..cut]).is_err(), "cut at {cut}");
+        assert!(decode_request(&good[..cut]).is_err(), "truncated at {cut}");
     }
     let lengthened = [good.as_slice(), &[0]].concat();
     assert!(decode_request(&lengthened).is_err());
@@ -94,14 +94,14 @@ fn cut_lengthened_and_unknown_messages_are_refused() {
 }
 
 #[test]
-fn a_hostile_length_allocates_nothing() {
+fn huge_length_does_not_allocate() {
     // A vector that claims 2^63 elements.
     let hostile = [0xfd, 0, 0, 0, 0, 0, 0, 0, 0x80];
     assert!(codec::decode::<Vec<u8>, 64>(&hostile).is_err());
 }
 
 #[test]
-fn the_newest_common_version_is_agreed_upon() {
+fn negotiates_newest_common_version() {
     let range = |oldest, newest| WireRange { oldest, newest };
     for (ours, theirs, expect) in [
         (range(1, 1), range(1, 1), Some(1)),
@@ -117,7 +117,7 @@ fn the_newest_common_version_is_agreed_upon() {
 
 proptest::proptest! {
     #[test]
-    fn garbage_is_refused_without_a_panic(bytes: Vec<u8>) {
+    fn rejects_garbage_without_panic(bytes: Vec<u8>) {
         let _ = decode_request(&bytes);
         let _ = decode_reply(&bytes);
         let _ = codec::decode::<Peer, 4096>(&bytes);

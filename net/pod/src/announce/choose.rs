@@ -1,5 +1,6 @@
-//! Which node answers for an address: the live one with the highest number of both names (rendezvous hashing), so that all nodes agree
-//! without a word, and one that dies moves its own addresses only. Pure. Main function: [`duties`].
+//! Chooses the node that announces an address, by rendezvous hashing: the live node with the highest hash of node name
+//! and address wins. All nodes agree without communicating, and a node failure moves only that node's addresses. Does
+//! no I/O.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -7,34 +8,34 @@ use std::net::IpAddr;
 use super::Link;
 use net_cluster::key::sha256;
 
-/// An address that a Service has.
+/// A Service's load balancer address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
-    /// Which.
+    /// The IP address.
     pub address: IpAddr,
-    /// Names of the only nodes that can serve it; `None` where all can.
+    /// Names of the nodes that can serve the address, or `None` if all can.
     pub nodes: Option<BTreeSet<String>>,
 }
 
-/// Another node that is alive.
+/// Another live node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rival {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Where it is reached: one of these tells which links it is on.
+    /// The node's addresses, which show which links it is on.
     pub addresses: Vec<IpAddr>,
 }
 
-/// An address to answer for, and where.
+/// An address to announce and the link to announce it on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Duty {
     /// Index of the link.
     pub link: u32,
-    /// The address.
+    /// The address to announce.
     pub address: IpAddr,
 }
 
-/// What the node of this name has to answer for.
+/// Returns the addresses that the node named `own` must announce.
 pub fn duties(wanted: &[Wanted], links: &[Link], own: &str, others: &[Rival]) -> BTreeSet<Duty> {
     let is_own = |one: &&Wanted| {
         let may = |name: &str| one.nodes.as_ref().is_none_or(|nodes| nodes.contains(name));
@@ -48,7 +49,7 @@ pub fn duties(wanted: &[Wanted], links: &[Link], own: &str, others: &[Rival]) ->
     wanted.iter().filter(is_own).filter_map(duty).collect()
 }
 
-/// The same in every release: members of two of them must agree.
+/// Must never change, because nodes of different versions have to agree.
 fn rank(node: &str, address: IpAddr) -> [u8; 32] {
     sha256(&[node.as_bytes(), b" ", address.to_string().as_bytes()])
 }
@@ -61,7 +62,7 @@ mod tests {
 
     const NODES: [(&str, &str); 4] = [("a", "10.0.0.1"), ("b", "10.0.0.2"), ("c", "10.0.0.3"), ("far", "10.9.0.1")];
 
-    /// Who answers for each address, where only these are alive. Every node decides for itself.
+    /// Returns the announcing nodes for each address, given the live nodes. Each node decides independently.
     fn holders(alive: &[&str], wanted: &[Wanted]) -> BTreeMap<String, Vec<String>> {
         let links = |ip: &str| [Link::fake(1, &[&format!("{ip}/24")]), Link::fake(2, &["fd00::1/64"])];
         let mut holders: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -82,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn one_node_of_the_subnet_answers_and_its_death_moves_only_its_own() {
+    fn one_node_announces_and_failure_moves_only_its_addresses() {
         let all = wanted(100..200, None);
         let before = holders(&["a", "b", "c", "far"], &all);
         assert_eq!(before.len(), 100);
@@ -97,15 +98,15 @@ mod tests {
     }
 
     #[test]
-    fn only_nodes_with_endpoints_answer_where_others_would_drop() {
+    fn only_nodes_with_endpoints_announce_local_services() {
         let some = holders(&["a", "b", "c"], &wanted(100..110, Some(&["b"])));
         assert!(some.len() == 10 && some.values().all(|nodes| *nodes == ["b"]), "{some:?}");
         assert!(holders(&["a", "b", "c"], &wanted(100..110, Some(&[]))).is_empty());
-        assert!(holders(&["a"], &wanted(1..2, None)).is_empty(), "a node's own address is its own");
+        assert!(holders(&["a"], &wanted(1..2, None)).is_empty(), "a node's own address is not announced");
     }
 
     #[test]
-    fn releases_agree() {
+    fn ranking_is_stable_across_versions() {
         let first = |name: &str| rank(name, IpAddr::from([10, 0, 0, 240]))[..4].to_vec();
         assert_eq!([first("node-1"), first("node-2")], [[0x24, 0x1e, 0x3c, 0x4f], [0x49, 0x70, 0xcf, 0xe2]]);
     }

@@ -1,19 +1,19 @@
-//! Questions and answers about neighbours, as bytes: ARP in Ethernet frames, neighbour discovery in ICMPv6 messages. Pure.
+//! Encodes and parses ARP packets in Ethernet frames and neighbour discovery messages in ICMPv6. Does no I/O.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use crate::netlink::Mac;
 
-/// Ethernet's number of ARP.
+/// The EtherType of ARP.
 pub(super) const ARP: u16 = 0x0806;
 
-/// Everybody on a link.
+/// The Ethernet broadcast address.
 const BROADCAST: Mac = [0xff; 6];
 
-/// How ARP over Ethernet for IPv4 begins: hardware, protocol, lengths of their addresses.
+/// ARP header prefix for IPv4 over Ethernet: hardware type, protocol type and their address lengths.
 const ARP_OVER_ETHERNET: [u8; 6] = [0, 1, 0x08, 0x00, 6, 4];
 
-/// ARP's operations.
+/// ARP operation codes.
 const REQUEST: u8 = 1;
 const REPLY: u8 = 2;
 
@@ -21,17 +21,17 @@ const REPLY: u8 = 2;
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
 
-/// Who asks for an IPv4 address.
+/// An ARP request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Request {
     mac: Mac,
     ip: Ipv4Addr,
-    /// What is looked for.
+    /// The address being resolved.
     pub(super) target: Ipv4Addr,
 }
 
 impl Request {
-    /// From a frame; `None` for any other.
+    /// Parses an Ethernet frame. Returns `None` if it is not an ARP request.
     pub(super) fn read(frame: &[u8]) -> Option<Self> {
         let arp = frame.get(14..42)?;
         let (begin, rest) = arp.split_at(6);
@@ -43,13 +43,13 @@ impl Request {
         Some(Self { mac: *rest.first_chunk()?, ip: ip(6)?, target: ip(16)? })
     }
 
-    /// The frame that answers it: the address is here.
+    /// Builds the reply that maps the target address to `own`.
     pub(super) fn answer(&self, own: Mac) -> Vec<u8> {
         arp(REPLY, (own, self.target), (self.mac, self.ip), self.mac)
     }
 }
 
-/// Tells everybody where an address is (RFC 5227, section 3).
+/// Builds a gratuitous ARP announcement (RFC 5227, section 3).
 pub(super) fn announcement(own: Mac, ip: Ipv4Addr) -> Vec<u8> {
     arp(REQUEST, (own, ip), ([0; 6], ip), BROADCAST)
 }
@@ -61,21 +61,21 @@ fn arp(operation: u8, from: (Mac, Ipv4Addr), to: (Mac, Ipv4Addr), receiver: Mac)
     parts.concat()
 }
 
-/// The IPv6 address that an ICMPv6 message asks for; `None` for any other message.
+/// Returns the target of a neighbour solicitation, or `None` for any other ICMPv6 message.
 pub(super) fn solicited(message: &[u8]) -> Option<Ipv6Addr> {
     let target = message.get(8..24)?.first_chunk::<16>()?;
     (message[..2] == [SOLICITATION, 0]).then(|| Ipv6Addr::from(*target))
 }
 
-/// Says where an IPv6 address is: to one who asked, or to everybody. The kernel adds the checksum.
+/// Builds a solicited or unsolicited neighbour advertisement. The kernel adds the checksum.
 pub(super) fn advertisement(own: Mac, target: Ipv6Addr, is_answer: bool) -> Vec<u8> {
-    // Solicited or not; what was known before is to be forgotten.
+    // The Override flag is always set. The Solicited flag is set for replies.
     let flags = if is_answer { 0x60 } else { 0x20 };
     let parts: [&[u8]; 4] = [&[ADVERTISEMENT, 0, 0, 0, flags, 0, 0, 0], &target.octets(), &[2, 1], &own];
     parts.concat()
 }
 
-/// Where who looks for an IPv6 address asks (RFC 4291, section 2.7.1).
+/// Returns the solicited-node multicast group of an address (RFC 4291, section 2.7.1).
 pub(super) fn solicited_group(ip: Ipv6Addr) -> Ipv6Addr {
     let [.., high, low] = ip.segments();
     Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00 | (high & 0xff), low)
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_is_answered_and_nothing_else() {
+    fn replies_only_to_arp_requests() {
         let asker = ([9; 6], Ipv4Addr::new(10, 0, 0, 9));
         let target = Ipv4Addr::new(10, 0, 0, 240);
         let question = arp(REQUEST, asker, ([0; 6], target), BROADCAST);
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_solicitation_names_its_target() {
+    fn parses_solicitation_target() {
         let target: Ipv6Addr = "fd00::12:3456".parse().unwrap();
         let mut question = vec![0; 24];
         question[0] = SOLICITATION;

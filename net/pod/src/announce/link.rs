@@ -1,4 +1,4 @@
-//! Links of this machine that have neighbours, and the subnets on them. Main type: [`Link`].
+//! Lists this machine's broadcast-capable links and their subnets.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,24 +11,24 @@ use nix::sys::socket::{LinkAddr, SockaddrStorage};
 
 use crate::netlink::Mac;
 
-/// See the file's head.
+/// A network interface that supports broadcast and multicast.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
-    /// Its index.
+    /// The interface index.
     pub index: u32,
-    /// Its hardware address.
+    /// The hardware address.
     pub(super) mac: Mac,
-    /// This machine's addresses on it, with their subnets.
+    /// This machine's addresses on the link, with their prefix lengths.
     pub(super) subnets: Vec<IpNet>,
-    /// What the kernel sends raw frames by; none in tests.
+    /// The link-layer socket address for sending raw frames. `None` in tests.
     pub(super) address: Option<LinkAddr>,
 }
 
 impl Link {
-    /// All that are up, in the network namespace of the calling thread.
+    /// Lists the links that are up in the calling thread's network namespace.
     ///
     /// # Errors
-    /// What the kernel says.
+    /// Fails if the interfaces cannot be listed.
     pub fn all() -> io::Result<Vec<Self>> {
         let mut links: BTreeMap<String, Self> = BTreeMap::new();
         let mut subnets: Vec<(String, IpNet)> = Vec::new();
@@ -51,13 +51,13 @@ impl Link {
         Ok(links.into_values().filter(|link| !link.subnets.is_empty()).collect())
     }
 
-    /// Whether others on this link look for an address there: it is in a subnet of it, and not this machine's own.
+    /// Returns whether `address` is in one of the link's subnets and is not this machine's own address.
     pub(super) fn leads_to(&self, address: IpAddr) -> bool {
         self.subnets.iter().any(|subnet| subnet.contains(&address))
             && self.subnets.iter().all(|subnet| subnet.addr() != address)
     }
 
-    /// Whether a machine with these addresses is on it. One family is enough.
+    /// Returns whether a machine with these addresses is on the link. A match in one IP family is enough.
     pub(super) fn is_with(&self, addresses: &[IpAddr]) -> bool {
         addresses.iter().any(|address| self.subnets.iter().any(|subnet| subnet.contains(address)))
     }

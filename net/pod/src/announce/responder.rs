@@ -1,6 +1,7 @@
-//! Answers neighbours' questions about addresses, and tells everybody of those that are new here. Main type: [`Responder`].
+//! Answers ARP requests and neighbour solicitations, and announces addresses that move to this node.
 //!
-//! Not answered: questions that an IPv6 neighbour asks of one machine alone, to see whether it is there still. It asks everybody next.
+//! Unicast solicitations (IPv6 neighbour unreachability detection) are not answered. The neighbour then falls back to
+//! multicast.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,30 +21,30 @@ use super::choose::Duty;
 use super::frames::{self, Request};
 use super::link::Link;
 
-/// How often an address is told when it comes here: one word may be lost.
+/// How many times a new address is announced, in case a packet is lost.
 const TOLD: u32 = 3;
 
-/// Time between two of them.
+/// Interval between announcements.
 const TOLD_EVERY: Duration = Duration::from_secs(1);
 
-/// Longest question that is read, in bytes: a frame with ARP or a solicitation has less.
+/// Receive buffer size in bytes. ARP frames and solicitations are smaller.
 const QUESTION_LIMIT: usize = 256;
 
-/// All nodes on a link.
+/// The link-local all-nodes multicast address.
 const EVERYBODY: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
-/// What is to be answered for.
+/// The addresses that this node announces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Duties {
-    /// The links named in them.
+    /// The links that the addresses refer to.
     pub links: Vec<Link>,
-    /// The addresses.
+    /// Each address with its link.
     pub addresses: BTreeSet<Duty>,
-    /// Changed, all addresses are told anew: others may have answered for them.
+    /// When this changes, all addresses are announced again, because other nodes may have claimed them.
     pub round: u64,
 }
 
-/// Answers until it is dropped.
+/// Answers ARP and neighbour discovery until dropped.
 #[derive(Debug)]
 pub struct Responder {
     duties: watch::Sender<Duties>,
@@ -51,22 +52,23 @@ pub struct Responder {
 }
 
 impl Responder {
-    /// Answers for nothing yet, in the network namespace of the calling thread. A machine without IPv6 answers for IPv4 only.
+    /// Starts a responder with no addresses in the calling thread's network namespace. Handles only IPv4 if the machine
+    /// has no IPv6.
     ///
     /// # Errors
-    /// What the kernel says: this takes CAP_NET_RAW.
+    /// Fails if a raw socket cannot be opened, which requires `CAP_NET_RAW`.
     pub fn start() -> io::Result<Self> {
         let (duties, mut tasks) = (watch::Sender::new(Duties::default()), JoinSet::new());
         let arp = Socket::new(Domain::PACKET, Type::RAW, Some(Protocol::from(i32::from(frames::ARP.to_be()))))?;
         tasks.spawn(run(Arp, open(arp)?, duties.subscribe()));
         match ndp() {
             Ok(socket) => drop(tasks.spawn(run(Ndp::default(), open(socket)?, duties.subscribe()))),
-            Err(error) => debug!(%error, "no IPv6 addresses are answered for"),
+            Err(error) => debug!(%error, "IPv6 addresses will not be announced"),
         }
         Ok(Self { duties, _tasks: tasks })
     }
 
-    /// Answers for these, and for no others any more.
+    /// Replaces the set of announced addresses.
     pub fn answer_for(&self, duties: Duties) {
         self.duties.send_if_modified(|before| {
             let changed = *before != duties;
@@ -84,37 +86,37 @@ fn open(socket: Socket) -> io::Result<AsyncFd<Socket>> {
 
 fn ndp() -> io::Result<Socket> {
     let socket = Socket::new(Domain::IPV6, Type::RAW, Some(Protocol::ICMPV6))?;
-    // Others drop what may have come from beyond the link.
+    // Receivers drop neighbour discovery packets with a lower hop limit, which may be from off-link.
     socket.set_multicast_hops_v6(255)?;
     socket.set_unicast_hops_v6(255)?;
     socket.set_multicast_loop_v6(false)?;
     Ok(socket)
 }
 
-/// A family's way to speak with neighbours.
+/// An address resolution protocol for one IP family.
 trait Speaks: Send + 'static {
-    /// Whom a message is from or for.
+    /// The socket address type of a message's source or destination.
     type Address: SockaddrLike + Send + Sync;
 
-    /// Whether an address is of this family.
+    /// Returns whether `address` belongs to this IP family.
     fn takes(&self, address: IpAddr) -> bool;
 
-    /// Called with each change, before anything is told.
+    /// Called on each change, before any announcement is sent.
     fn prepare(&mut self, _: &Socket, _: &Duties) {}
 
-    /// The answer to a question, where it is about one of the duties.
+    /// Returns the reply to a request, if it is for an assigned address.
     fn answer(&self, question: &[u8], from: &Self::Address, duties: &Duties) -> Option<Message<Self::Address>>;
 
-    /// What everybody is told of an address that is here.
+    /// Returns the unsolicited announcement for an address.
     fn announcement(&self, link: &Link, address: IpAddr) -> Option<Message<Self::Address>>;
 }
 
-/// Bytes, and for whom.
+/// A payload and its destination.
 type Message<A> = (Vec<u8>, A);
 
 async fn run<S: Speaks>(mut speaks: S, socket: AsyncFd<Socket>, mut news: watch::Receiver<Duties>) {
     let mut duties = Duties::default();
-    // How often each is yet to be told.
+    // Remaining announcements per address.
     let (mut untold, mut next) = (BTreeMap::<Duty, u32>::new(), Instant::now());
     loop {
         tokio::select! {
@@ -147,8 +149,8 @@ async fn run<S: Speaks>(mut speaks: S, socket: AsyncFd<Socket>, mut news: watch:
                         send(socket.get_ref(), &message);
                     }
                 }
-                // A link that goes down says so once.
-                Err(error) => debug!(%error, "a neighbour was not understood"),
+                // The socket reports one error when a link goes down.
+                Err(error) => debug!(%error, "cannot receive a neighbour request"),
             },
         }
     }
@@ -167,10 +169,10 @@ async fn receive<A: SockaddrLike>(socket: &AsyncFd<Socket>) -> io::Result<(Vec<u
     }
 }
 
-/// What is lost is asked for, or told, again.
+/// Send errors are only logged, because requests and announcements are repeated.
 fn send<A: SockaddrLike>(socket: &Socket, (bytes, to): &Message<A>) {
     if let Err(error) = sendto(socket.as_raw_fd(), bytes, to, MsgFlags::MSG_DONTWAIT) {
-        debug!(%error, "a neighbour was not told of an address");
+        debug!(%error, "cannot send an address announcement or reply");
     }
 }
 
@@ -196,7 +198,7 @@ impl Speaks for Arp {
     }
 }
 
-/// Knows the groups that it listens to: link and address.
+/// Neighbour discovery. Tracks the joined multicast groups by link index and address.
 #[derive(Default)]
 struct Ndp(BTreeSet<(u32, Ipv6Addr)>);
 
@@ -214,12 +216,12 @@ impl Speaks for Ndp {
         };
         let wanted: BTreeSet<_> = duties.addresses.iter().filter_map(group).collect();
         for (link, group) in self.0.difference(&wanted) {
-            // The link may be gone, and the group with it.
+            // The link may have been deleted, which also removes the membership.
             let _ = socket.leave_multicast_v6(group, *link);
         }
         for (link, group) in wanted.difference(&self.0) {
             if let Err(error) = socket.join_multicast_v6(group, *link) {
-                warn!(%error, %group, "neighbours are not heard who ask for an address");
+                warn!(%error, %group, "cannot join the solicited-node multicast group; neighbour solicitations will not be received");
             }
         }
         self.0 = wanted;
@@ -229,7 +231,7 @@ impl Speaks for Ndp {
         let target = frames::solicited(question)?;
         let duty = duties.addresses.iter().find(|duty| duty.address == IpAddr::V6(target))?;
         let link = duties.links.iter().find(|link| link.index == duty.link)?;
-        // Who has no address yet asks whether one is free: everybody hears that it is not.
+        // A solicitation from the unspecified address is duplicate address detection. Reply to all nodes.
         let (to, is_answer) = if from.ip().is_unspecified() { (EVERYBODY, false) } else { (from.ip(), true) };
         Some((frames::advertisement(link.mac, target, is_answer), at(to, link)))
     }

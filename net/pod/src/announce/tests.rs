@@ -1,4 +1,4 @@
-//! A machine that answers for addresses it does not have, and a neighbour that asks. Needs root.
+//! Tests a machine that announces addresses it does not own against a neighbour that resolves them. Requires root.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, UdpSocket};
@@ -16,19 +16,19 @@ fn ip(machine: &Machine, arguments: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// What the neighbour knows of an address once it has sent something there.
+/// Sends a packet to `address` and returns the neighbour table entry for it.
 fn asked(neighbour: &Machine, address: &str) -> String {
     let any = if address.contains(':') { "::" } else { "0.0.0.0" };
     let socket = neighbour.run(|| UdpSocket::bind((any, 0)).unwrap());
     socket.set_read_timeout(Some(crate::testing::lab::PACKET_TIMEOUT)).unwrap();
     socket.send_to(b"?", (address, 9)).unwrap();
-    // Nobody answers; the kernel knows by then whether somebody is there.
+    // No reply comes, but address resolution has finished by the timeout.
     let _ = socket.recv(&mut [0]);
     ip(neighbour, &format!("neigh show {address}"))
 }
 
 #[test]
-fn neighbours_find_an_address_while_it_is_answered_for() {
+fn neighbours_resolve_address_only_while_announced() {
     let (node, neighbour) = (Machine::new(), Machine::new());
     node.connect(&neighbour, 1500, &[], &[]);
     for (machine, host) in [(&node, 1), (&neighbour, 2)] {
@@ -44,7 +44,7 @@ fn neighbours_find_an_address_while_it_is_answered_for() {
         let _runtime = runtime.enter();
         Responder::start().unwrap()
     });
-    assert!(!asked(&neighbour, ADDRESSES[0]).contains("02:00:00:00:00:01"), "not yet");
+    assert!(!asked(&neighbour, ADDRESSES[0]).contains("02:00:00:00:00:01"), "resolved before the announcement");
     responder.answer_for(Duties { links: links.clone(), addresses, round: 0 });
     for address in ADDRESSES {
         let known = asked(&neighbour, address);
@@ -52,5 +52,5 @@ fn neighbours_find_an_address_while_it_is_answered_for() {
     }
     responder.answer_for(Duties { links, addresses: BTreeSet::new(), round: 0 });
     ip(&neighbour, "neigh flush all");
-    assert!(!asked(&neighbour, ADDRESSES[0]).contains("02:00:00:00:00:01"), "no more");
+    assert!(!asked(&neighbour, ADDRESSES[0]).contains("02:00:00:00:00:01"), "still resolved after withdrawal");
 }

@@ -1,8 +1,8 @@
-//! Sockets that a node's two processes pass to each other (unix(7), SCM_RIGHTS): the API's listening socket, which the data plane keeps
-//! while the control process is away, and connections that are relayed to voters. Main types: [`Handover`], [`Note`].
+//! Passes sockets between a node's two processes (unix(7), `SCM_RIGHTS`): the API listener, which the data plane holds
+//! while the control process is down, and connections that are relayed to voters.
 //!
-//! It has a socket of its own, which does not exist where the data plane is of a release that keeps nothing. Each packet is one note
-//! with its descriptors. **Fixed early**: notes are only ever added, at the end.
+//! Handover uses its own Unix socket, which older data plane versions do not create. Each packet is one
+//! [`HandoverMessage`] with its file descriptors. **Stable wire format**: only append new messages.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -21,29 +21,30 @@ use net_cluster::codec;
 /// Name of the socket in the state directory.
 pub const SOCKET: &str = "api.sock";
 
-/// Largest note, in bytes: the addresses of a cluster's voters.
+/// Maximum message size in bytes. The largest message lists the voters' addresses.
 const NOTE_LIMIT: usize = 16 << 10;
 
-/// Room for the descriptors of a note, of which there are two at most, with their header (cmsg(3)).
+/// Size of the ancillary data buffer, for a cmsg(3) header and at most two descriptors.
 const DESCRIPTORS_ROOM: usize = 64;
 
-/// A local process answers within a ms; this is for a machine that swaps.
+/// A local process normally responds within a millisecond. This allows for a machine that is swapping.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 
-/// What one process tells the other.
+/// A message between the two processes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Note {
-    /// From the data plane: first, and as an answer to [`Note::Close`]. With the listening socket that it keeps, if there is one.
+    /// Sent by the data plane after connecting and in response to [`HandoverMessage::Close`]. Carries the listening
+    /// socket that it holds, if any.
     Kept,
-    /// Keep this listening socket, and no other.
+    /// Hold the attached listening socket, replacing any other.
     Keep,
-    /// Keep none: what is kept is closed.
+    /// Close the held listening socket.
     Close,
-    /// Where other nodes serve the API themselves.
+    /// The addresses at which other nodes serve the API directly.
     Voters(Vec<SocketAddr>),
-    /// Whether the control process accepts connections now. Else, and when it is gone, the data plane does.
+    /// Whether the control process is accepting connections. If it is not, or has exited, the data plane accepts them.
     Accepts(bool),
-    /// Go on with a relayed connection: the client's socket, and the voter's.
+    /// Take over a relayed connection. Carries the client's socket and the voter's socket.
     Relay,
 }
 
@@ -65,11 +66,11 @@ pub(crate) fn note(bytes: &[u8]) -> io::Result<Note> {
 pub struct Handover(UnixSeqpacket);
 
 impl Handover {
-    /// Connects to the data plane of a state directory; returns the listening socket that it keeps, too. `None` where it keeps nothing, or does
-    /// not run.
+    /// Connects to the data plane of a state directory and also returns the listening socket that it holds. Returns
+    /// `None` if the data plane is not running or does not support handover.
     ///
     /// # Errors
-    /// What the kernel says, or that it gives no answer.
+    /// Fails on an I/O error or a timeout.
     pub async fn connect(state_dir: &Path) -> io::Result<Option<(Self, Option<OwnedFd>)>> {
         let link = match UnixSeqpacket::connect(state_dir.join(SOCKET)).await {
             Ok(socket) => Self(socket),
@@ -82,10 +83,10 @@ impl Handover {
         Ok(Some((link, kept)))
     }
 
-    /// Has the data plane close what it keeps.
+    /// Tells the data plane to close the socket that it holds.
     ///
     /// # Errors
-    /// As [`Handover::connect`].
+    /// See [`Handover::connect`].
     pub async fn close(&self) -> io::Result<()> {
         self.send(Note::Close, &[]).await?;
         self.kept().await.map(drop)
@@ -104,10 +105,10 @@ impl Handover {
         timeout(ANSWER_LIMIT, answer).await.map_err(|_| io::Error::from(ErrorKind::TimedOut))?
     }
 
-    /// Sends a note with its sockets.
+    /// Sends a message with attached sockets.
     ///
     /// # Errors
-    /// What the kernel says.
+    /// Fails on an I/O error.
     pub async fn send(&self, note: Note, sockets: &[&(dyn AsFd + Sync)]) -> io::Result<()> {
         let bytes = bytes(note);
         let mut room = [0; DESCRIPTORS_ROOM];
@@ -119,13 +120,14 @@ impl Handover {
         self.0.send_with_ancillary(&bytes, &mut descriptors).await.map(drop)
     }
 
-    /// The next note; `None` once the other process is gone.
+    /// Receives the next message, or `None` once the other process has exited.
     ///
     /// # Errors
-    /// What the kernel says, or that the note is none that this release knows.
+    /// Fails on an I/O error or an unknown message.
     pub async fn next(&self) -> io::Result<Option<(Note, Vec<OwnedFd>)>> {
         match self.read().await {
-            // It went with notes of ours unread. The kernel says so once, before what it had sent itself.
+            // The peer exited with unread messages. The kernel reports that once, before it delivers the data that the
+            // peer had sent.
             Err(error) if error.kind() == ErrorKind::ConnectionReset => self.read().await,
             read => read,
         }
@@ -146,12 +148,12 @@ impl Handover {
     }
 }
 
-/// The data plane's side.
+/// The data plane's listener for handover connections.
 #[derive(Debug)]
 pub struct HandoverListener(UnixSeqpacketListener);
 
 impl HandoverListener {
-    /// Opens the socket, mode 0600; one that nobody answers at is replaced. Whoever calls this holds the node's lock.
+    /// Binds the socket with mode 0600, replacing a stale one. The caller must hold the node's lock.
     ///
     /// # Errors
     /// [`LinkError::Socket`].
@@ -160,18 +162,18 @@ impl HandoverListener {
         bound.map(Self)
     }
 
-    /// The next connection of a user who may; others are turned away.
+    /// Accepts the next connection from the same user or root, and rejects others.
     ///
     /// # Errors
-    /// What the kernel says.
+    /// Fails on an I/O error.
     pub async fn accept(&mut self) -> io::Result<Handover> {
         let own = nix::unistd::geteuid().as_raw();
         loop {
             let socket = self.0.accept().await?;
             match socket.peer_cred() {
                 Ok(peer) if peer.uid() == own || peer.uid() == 0 => return Ok(Handover(socket)),
-                Ok(peer) => tracing::warn!(uid = peer.uid(), "a user who may not was turned away"),
-                Err(error) => tracing::debug!(%error, "a connection was gone at once"),
+                Ok(peer) => tracing::warn!(uid = peer.uid(), "rejected a connection from an unauthorized user"),
+                Err(error) => tracing::debug!(%error, "cannot read peer credentials"),
             }
         }
     }
@@ -185,16 +187,16 @@ mod tests {
     use crate::testing::soon;
 
     #[tokio::test]
-    async fn a_listening_socket_comes_back_and_still_has_its_address() {
+    async fn listener_is_handed_back_with_its_address() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(Handover::connect(dir.path()).await.unwrap().is_none(), "nobody keeps anything");
+        assert!(Handover::connect(dir.path()).await.unwrap().is_none(), "no data plane is running");
         let mut listener = HandoverListener::open(dir.path()).unwrap();
         let keep = async {
             let first = listener.accept().await.unwrap();
             first.send(Note::Kept, &[]).await.unwrap();
             let (note, sockets) = first.next().await.unwrap().unwrap();
             assert_eq!((note, sockets.len()), (Note::Keep, 1));
-            assert!(first.next().await.unwrap().is_none(), "the control process is gone");
+            assert!(first.next().await.unwrap().is_none(), "the control process has exited");
             let second = listener.accept().await.unwrap();
             second.send(Note::Kept, &[&sockets[0]]).await.unwrap();
         };
@@ -212,7 +214,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_process_handed_on_is_read_although_it_went_without_reading() {
+    async fn messages_are_delivered_after_peer_exits_without_reading() {
         let dir = tempfile::tempdir().unwrap();
         let mut listener = HandoverListener::open(dir.path()).unwrap();
         let leave = async {
@@ -233,13 +235,13 @@ mod tests {
                 let (note, sockets) = link.next().await.unwrap().unwrap();
                 assert_eq!((note, sockets.len()), (Note::Relay, 2));
             }
-            assert!(link.next().await.unwrap().is_none(), "it is gone");
+            assert!(link.next().await.unwrap().is_none(), "the peer has exited");
         })
         .await;
     }
 
     #[test]
-    fn the_first_version_of_each_note_is_read_for_ever() {
+    fn decodes_v1_messages() {
         let voters = Note::Voters(vec!["192.0.2.1:6443".parse().unwrap()]);
         for (note, sample) in [
             (Note::Kept, &[0, 0][..]),

@@ -1,7 +1,8 @@
-//! What the data plane remembers over a restart: itself, its peers, and the objects. Main types: [`Kept`], [`KeptFile`].
+//! Persists the data plane's state across restarts: its own node, its peers and the API objects.
 //!
-//! One file, 0600, replaced whole or not at all, sealed under a key of the node's own: whoever could write it would say which keys
-//! peers have. What cannot be read is as if it were not there: the control process tells all anew.
+//! The state is one file with mode 0600 that is replaced atomically. It is encrypted and authenticated with a
+//! node-local key, because anyone who could write it could change the peers' keys. An unreadable file is treated as
+//! missing, and the control process sends everything again.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -19,20 +20,20 @@ use net_cluster::seal::SealKey;
 /// Name of the file in the data directory.
 pub const FILE: &str = "dataplane.state";
 
-/// What is sealed, and where it lies.
+/// The encryption context, which binds the ciphertext to this file.
 const CONTEXT: &str = "dataplane.state";
 
-/// Largest file, in bytes: 20,000 Services and their slices.
+/// Maximum file size in bytes. Fits 20,000 Services and their EndpointSlices.
 const FILE_LIMIT: usize = 256 << 20;
 
-/// What the data plane knows.
+/// The data plane's persisted state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kept {
-    /// Its node; `None` until it was told for the first time.
+    /// The local node, or `None` until the control process has sent it.
     pub node: Option<NodeFacts>,
     /// All other members.
     pub peers: Vec<PeerFacts>,
-    /// All objects, JSON.
+    /// All objects, as JSON.
     pub objects: BTreeMap<ObjectRef, Vec<u8>>,
 }
 
@@ -41,7 +42,7 @@ enum Frame {
     V1(Kept),
 }
 
-/// The file.
+/// The encrypted state file.
 #[derive(Clone, Debug)]
 pub struct KeptFile {
     path: PathBuf,
@@ -49,16 +50,16 @@ pub struct KeptFile {
 }
 
 impl KeptFile {
-    /// The file of a data directory, under a key made of the node's disk key.
+    /// Refers to the file in `data_dir`, with a key derived from the node's disk key.
     pub fn new(data_dir: &Path, disk_key: &[u8; 32]) -> Self {
         let key = SealKey::from_bytes(sha256(&[b"mesh dataplane state 1", disk_key]));
         Self { path: data_dir.join(FILE), key }
     }
 
-    /// What it holds; `None` where there is none, or one that cannot be read.
+    /// Loads the state. Returns `None` if the file is missing or cannot be decrypted or decoded.
     ///
     /// # Errors
-    /// What the file system says.
+    /// Fails on an I/O error.
     pub fn load(&self) -> io::Result<Option<Kept>> {
         let mut sealed = Vec::new();
         match File::open(&self.path).and_then(|file| file.take(FILE_LIMIT as u64).read_to_end(&mut sealed)) {
@@ -69,15 +70,15 @@ impl KeptFile {
         let opened = self.key.open(CONTEXT, &sealed).ok();
         let frame = opened.and_then(|bytes| codec::decode::<Frame, FILE_LIMIT>(&bytes).ok());
         if frame.is_none() {
-            tracing::warn!(path = %self.path.display(), "what the data plane remembered cannot be read; it starts anew");
+            tracing::warn!(path = %self.path.display(), "cannot read the saved data plane state; starting without it");
         }
         Ok(frame.map(|Frame::V1(kept)| kept))
     }
 
-    /// Replaces it, durably. Blocks for as long as the disk takes.
+    /// Replaces the file durably. Blocks on disk I/O.
     ///
     /// # Errors
-    /// What the file system says; the old one is there still.
+    /// Fails on an I/O error, which leaves the old file in place.
     pub fn save(&self, kept: Kept) -> io::Result<()> {
         let sealed = self.key.seal(CONTEXT, &codec::encode(&Frame::V1(kept)), &mut rand::rng());
         let beside = self.path.with_extension("state.new");
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_saved_is_loaded_by_its_own_node_only() {
+    fn saved_state_loads_only_with_the_same_key() {
         let dir = tempfile::tempdir().unwrap();
         let file = KeptFile::new(dir.path(), &[1; 32]);
         assert_eq!(file.load().unwrap(), None);
@@ -113,15 +114,15 @@ mod tests {
         assert_eq!(file.load().unwrap(), Some(kept()));
         let path = dir.path().join(FILE);
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-        assert_eq!(KeptFile::new(dir.path(), &[2; 32]).load().unwrap(), None, "another node's");
+        assert_eq!(KeptFile::new(dir.path(), &[2; 32]).load().unwrap(), None, "loaded with another node's key");
         let mut bytes = std::fs::read(&path).unwrap();
         bytes[20] ^= 1;
         std::fs::write(&path, bytes).unwrap();
-        assert_eq!(file.load().unwrap(), None, "changed since");
+        assert_eq!(file.load().unwrap(), None, "loaded a modified file");
     }
 
     #[test]
-    fn the_first_version_is_read_for_ever() {
+    fn decodes_v1_state() {
         let bytes = codec::encode(&Frame::V1(kept()));
         assert_eq!(bytes, b"\x00\x00\x00\x01\x00\x07default\x03web\x02{}");
     }

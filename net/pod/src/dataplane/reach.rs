@@ -1,5 +1,7 @@
-//! Which nodes' endpoints are withdrawn here, given which paths are dead: damped, and frozen while this node itself
-//! looks cut off. Pure. Main type: [`Reach`]. The overlay calls a path dead within 2 s of silence.
+//! Decides which nodes' Service endpoints to withdraw, based on overlay path state. Does no I/O.
+//!
+//! Flapping paths are damped, and decisions are frozen while this node itself appears to be partitioned. The overlay
+//! declares a path dead within 2 s of the last packet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,20 +9,20 @@ use std::time::Duration;
 use crate::overlay::PathState;
 use net_cluster::NodeId;
 
-/// A path that came back must hold so long before it is used again; doubled with each further failure.
+/// How long a recovered path must stay up before it is used again. Doubles with each further failure.
 const STEADY: Duration = Duration::from_secs(5);
 
-/// Longest such time.
+/// Maximum hold-down time.
 const LONGEST_STEADY: Duration = Duration::from_secs(60);
 
-/// A path that held so long has a good name again.
+/// A path's failure count is reset after it has been up this long.
 const FORGIVEN_AFTER: Duration = Duration::from_secs(600);
 
-/// Fewest dead peers that make this node doubt itself. With one only, nobody can tell who is cut off, and withdrawing
-/// does no harm: without other endpoints the list stays.
+/// Minimum number of dead peers for this node to suspect that it is partitioned. With one dead peer, either side could
+/// be the isolated one. Withdrawing is then harmless, because a Service with no other endpoints keeps its list.
 const DOUBT_AT: usize = 2;
 
-/// See the file's head. Times are since any fixed moment, by monotonic time.
+/// Tracks which peers' endpoints are withdrawn. Times are monotonic durations since an arbitrary fixed instant.
 #[derive(Clone, Debug, Default)]
 pub struct Reach {
     peers: BTreeMap<NodeId, Peer>,
@@ -39,7 +41,7 @@ impl Peer {
         STEADY.saturating_mul(1 << self.failures.saturating_sub(1).min(8)).min(LONGEST_STEADY)
     }
 
-    /// Takes the newest state; returns how long until time alone changes the judgement.
+    /// Applies the latest path state. Returns the remaining hold-down time, if any.
     fn judge(&mut self, state: PathState, now: Duration) -> Option<Duration> {
         match state {
             PathState::Dead => {
@@ -67,7 +69,8 @@ impl Peer {
 }
 
 impl Reach {
-    /// Takes the newest states of all peers; returns when to ask again although none changed.
+    /// Applies the latest path states of all peers. Returns the delay after which to call again even if nothing
+    /// changes.
     pub fn observe(&mut self, states: &BTreeMap<NodeId, PathState>, now: Duration) -> Option<Duration> {
         let dead = states.values().filter(|state| **state == PathState::Dead).count();
         self.frozen = dead >= DOUBT_AT && dead * 2 > states.len();
@@ -79,12 +82,13 @@ impl Reach {
         judged.min()
     }
 
-    /// The nodes whose endpoints are not to be used.
+    /// Returns the nodes whose endpoints must not be used.
     pub fn withdrawn(&self) -> BTreeSet<NodeId> {
         self.peers.iter().filter(|(_, peer)| peer.withdrawn).map(|(id, _)| *id).collect()
     }
 
-    /// Whether more than half of the peers fell silent: then it is this node that is cut off, and nothing is changed.
+    /// Returns whether more than half of the peers are unreachable. This node then assumes that it is partitioned and
+    /// changes nothing.
     pub fn is_frozen(&self) -> bool {
         self.frozen
     }
@@ -94,7 +98,8 @@ impl Reach {
 mod tests {
     use super::*;
 
-    /// States by second: `a`live, `d`ead, `u`nknown, one letter a peer. Expects the withdrawn peers at the end, by place.
+    /// Each step is a time in seconds and one letter per peer: `a` (alive), `d` (dead) or `u` (unknown). `expect` lists
+    /// the indexes of the peers withdrawn at the end.
     fn check(steps: &[(u64, &str)], expect: &[u64], again: Option<u64>) {
         let mut reach = Reach::default();
         let mut next = None;
@@ -114,14 +119,14 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_path_is_withdrawn_at_once_and_an_unknown_one_is_not() {
+    fn withdraws_dead_but_not_unknown_paths() {
         check(&[(0, "aua")], &[], None);
         check(&[(0, "aaa"), (9, "ada")], &[1], None);
         check(&[(0, "a"), (9, "d")], &[0], None);
     }
 
     #[test]
-    fn a_path_that_comes_back_must_hold_and_longer_each_time() {
+    fn hold_down_grows_with_each_failure() {
         check(&[(0, "aaa"), (9, "ada"), (10, "aaa")], &[1], Some(5));
         check(&[(0, "aaa"), (9, "ada"), (10, "aaa"), (14, "aaa")], &[1], Some(1));
         check(&[(0, "aaa"), (9, "ada"), (10, "aaa"), (15, "aaa")], &[], None);
@@ -132,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn with_most_peers_gone_nothing_is_changed() {
+    fn freezes_when_most_peers_are_dead() {
         check(&[(0, "aaaa"), (9, "daaa"), (10, "ddda")], &[0], None);
         check(&[(0, "aaaa"), (10, "ddaa")], &[0, 1], None);
         check(&[(0, "aa"), (10, "dd")], &[], None);
@@ -140,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_left_is_forgotten() {
+    fn forgets_removed_peers() {
         check(&[(0, "aad"), (1, "aa")], &[], None);
     }
 }

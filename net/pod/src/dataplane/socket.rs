@@ -1,5 +1,4 @@
-//! The data plane's socket: mode 0600, and only its own user or root is heard (unix(7), SO_PEERCRED).
-//! Main types: [`DataplaneListener`], [`Link`].
+//! The data plane's Unix socket. It has mode 0600 and accepts only the same user or root (unix(7), `SO_PEERCRED`).
 
 use std::fs::Permissions;
 use std::io::{self, ErrorKind};
@@ -17,44 +16,44 @@ use net_cluster::channel::{Channel, ChannelError, Receiver, Sender};
 /// Name of the socket in the state directory.
 pub const SOCKET: &str = "dataplane.sock";
 
-/// A local process answers within a ms; this is for a machine that swaps.
+/// A local process normally responds within a millisecond. This allows for a machine that is swapping.
 const GREETING_LIMIT: Duration = Duration::from_secs(5);
 
-/// Why a connection is of no use.
+/// An error on the connection to the data plane.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
-    /// Nobody listens.
-    #[error("no data plane runs here: nothing answers at {}", .0.display())]
+    /// No process listens on the socket.
+    #[error("no data plane is running: nothing listens on {}", .0.display())]
     Absent(PathBuf),
-    /// The file system or the kernel said no.
+    /// A socket or file system operation failed.
     #[error("{}", path.display())]
     Socket {
-        /// The socket.
+        /// The socket path.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// It broke.
-    #[error("the data plane's connection broke")]
+    /// The connection failed.
+    #[error("the data plane connection failed")]
     Broken(#[from] ChannelError),
-    /// It ended.
-    #[error("the data plane's connection ended")]
+    /// The peer closed the connection.
+    #[error("the data plane connection was closed")]
     Ended,
-    /// Not what was to be said.
-    #[error("the data plane's connection carries what this release does not know")]
+    /// The peer sent an unknown or unexpected message.
+    #[error("received an unknown message on the data plane connection")]
     Strange,
-    /// No version in common.
-    #[error("the data plane speaks version {theirs}, this release {WIRE}")]
+    /// The two sides have no protocol version in common.
+    #[error("the data plane uses protocol version {theirs}, but this binary uses {WIRE}")]
     Version {
-        /// What the other side speaks.
+        /// The peer's supported versions.
         theirs: net_cluster::wire::WireRange,
     },
-    /// No answer.
-    #[error("the data plane gave no answer within {GREETING_LIMIT:?}")]
+    /// The peer did not respond in time.
+    #[error("the data plane did not respond within {GREETING_LIMIT:?}")]
     Late,
 }
 
-/// The listening side.
+/// The data plane's listening socket.
 #[derive(Debug)]
 pub struct DataplaneListener {
     listener: UnixListener,
@@ -62,7 +61,7 @@ pub struct DataplaneListener {
 }
 
 impl DataplaneListener {
-    /// Opens the socket; one that nobody answers at is replaced. Whoever calls this holds the node's lock.
+    /// Binds the socket, replacing a stale one. The caller must hold the node's lock.
     ///
     /// # Errors
     /// [`LinkError::Socket`].
@@ -72,7 +71,7 @@ impl DataplaneListener {
         Ok(Self { listener, path })
     }
 
-    /// The next connection of a user who may; others are turned away.
+    /// Accepts the next connection from the same user or root, and rejects others.
     ///
     /// # Errors
     /// [`LinkError::Socket`].
@@ -83,27 +82,27 @@ impl DataplaneListener {
             let (stream, _) = accepted.map_err(|source| LinkError::Socket { path: self.path.clone(), source })?;
             match stream.peer_cred() {
                 Ok(peer) if peer.uid() == own || peer.uid() == 0 => return Ok(Server(channel(stream))),
-                Ok(peer) => tracing::warn!(uid = peer.uid(), "a user who may not was turned away"),
-                Err(error) => tracing::debug!(%error, "a connection was gone at once"),
+                Ok(peer) => tracing::warn!(uid = peer.uid(), "rejected a connection from an unauthorized user"),
+                Err(error) => tracing::debug!(%error, "cannot read peer credentials"),
             }
         }
     }
 
     /// Removes the socket.
     pub fn close(self) {
-        // What is gone already is as good.
+        // The file may already be gone.
         let _ = std::fs::remove_file(&self.path);
     }
 }
 
-/// Binds a socket of mode 0600 there, in the place of one that nobody answers at.
+/// Binds a socket with mode 0600 at `path`, replacing a stale one.
 pub(super) fn bind<T>(path: &Path, listen: impl FnOnce(PathBuf) -> io::Result<T>) -> Result<T, LinkError> {
     let open = || {
         match std::fs::remove_file(path) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        // Made under another name, so that nobody connects before the mode is right.
+        // Bind under a temporary name so that no client connects before the mode is set.
         let beside = path.with_extension("sock.new");
         let _ = std::fs::remove_file(&beside);
         let listener = listen(beside.clone())?;
@@ -119,15 +118,15 @@ fn channel(stream: UnixStream) -> Channel {
     Channel::new(BufReader::new(reader), writer)
 }
 
-/// A connection that was not greeted on yet, on the data plane's side.
+/// The data plane's end of a connection, before the handshake.
 #[derive(Debug)]
 pub struct Server(Channel);
 
 impl Server {
-    /// Takes the greeting and answers it.
+    /// Performs the handshake.
     ///
     /// # Errors
-    /// [`LinkError`].
+    /// See [`LinkError`].
     pub async fn greet(mut self, build: &str) -> Result<(Orders, Reports), LinkError> {
         let greeting = timeout(GREETING_LIMIT, self.0.receive_within(FRAME_LIMIT)).await;
         let greeting = greeting.map_err(|_| LinkError::Late)??.ok_or(LinkError::Ended)?;
@@ -140,38 +139,38 @@ impl Server {
     }
 }
 
-/// Orders as they come in.
+/// The data plane's receiver of commands.
 pub struct Orders(Receiver);
 
 impl Orders {
-    /// The next one; `None` at the end.
+    /// Receives the next command, or `None` when the connection closes.
     ///
     /// # Errors
-    /// [`LinkError`].
+    /// See [`LinkError`].
     pub async fn next(&mut self) -> Result<Option<Order>, LinkError> {
         let Some(frame) = self.0.receive().await? else { return Ok(None) };
         Order::decode(&frame).map(Some).map_err(|_| LinkError::Strange)
     }
 }
 
-/// Reports on their way out.
+/// The data plane's sender of reports.
 pub struct Reports(Sender);
 
 impl Reports {
-    /// Sends one.
+    /// Sends a report.
     ///
     /// # Errors
-    /// [`LinkError`].
+    /// See [`LinkError`].
     pub async fn send(&mut self, report: Report) -> Result<(), LinkError> {
         Ok(self.0.send(&report.encode()).await?)
     }
 }
 
-/// A greeted connection, on the side of those who give orders.
+/// A client's connection to the data plane, after the handshake.
 pub struct Link {
-    /// Which code the data plane is.
+    /// The data plane's build ID.
     pub build: String,
-    /// Its process.
+    /// The data plane's process ID.
     pub pid: u32,
     receiver: Receiver,
     sender: Sender,
@@ -186,7 +185,7 @@ impl std::fmt::Debug for Link {
 /// Connects to the data plane of a state directory.
 ///
 /// # Errors
-/// [`LinkError`].
+/// See [`LinkError`].
 pub async fn connect(state_dir: &Path, build: &str) -> Result<Link, LinkError> {
     let path = state_dir.join(SOCKET);
     let stream = match UnixStream::connect(&path).await {
@@ -207,32 +206,32 @@ pub async fn connect(state_dir: &Path, build: &str) -> Result<Link, LinkError> {
 }
 
 impl Link {
-    /// Gives an order.
+    /// Sends a command.
     ///
     /// # Errors
-    /// [`LinkError`].
+    /// See [`LinkError`].
     pub async fn send(&mut self, order: Order) -> Result<(), LinkError> {
         Ok(self.sender.send(&order.encode()).await?)
     }
 
-    /// The next report; `None` at the end.
+    /// Receives the next report, or `None` when the connection closes.
     ///
     /// # Errors
-    /// [`LinkError`].
+    /// See [`LinkError`].
     pub async fn next(&mut self) -> Result<Option<Report>, LinkError> {
         next(&mut self.receiver).await
     }
 
-    /// Asks and waits for the answer.
+    /// Sends a command and waits for the response.
     ///
     /// # Errors
-    /// [`LinkError`].
+    /// See [`LinkError`].
     pub async fn ask(&mut self, order: Order) -> Result<Report, LinkError> {
         self.send(order).await?;
         timeout(GREETING_LIMIT, self.next()).await.map_err(|_| LinkError::Late)??.ok_or(LinkError::Ended)
     }
 
-    /// The two directions apart.
+    /// Splits the connection into its reading and writing halves.
     pub fn split(self) -> (LinkReports, LinkOrders) {
         (LinkReports(self.receiver), LinkOrders(self.sender))
     }
@@ -247,10 +246,10 @@ async fn next(receiver: &mut Receiver) -> Result<Option<Report>, LinkError> {
 pub struct LinkReports(Receiver);
 
 impl LinkReports {
-    /// As [`Link::next`].
+    /// See [`Link::next`].
     ///
     /// # Errors
-    /// [`LinkError`].
+    /// See [`LinkError`].
     pub async fn next(&mut self) -> Result<Option<Report>, LinkError> {
         next(&mut self.0).await
     }
@@ -260,10 +259,10 @@ impl LinkReports {
 pub struct LinkOrders(Sender);
 
 impl LinkOrders {
-    /// Gives orders, one after the other.
+    /// Sends commands in order.
     ///
     /// # Errors
-    /// [`LinkError`].
+    /// See [`LinkError`].
     pub async fn send(&mut self, orders: impl IntoIterator<Item = Order>) -> Result<(), LinkError> {
         Ok(self.0.send_all(orders.into_iter().map(|order| order.encode())).await?)
     }
@@ -275,7 +274,7 @@ mod tests {
     use crate::testing::soon;
 
     #[tokio::test]
-    async fn a_greeting_tells_who_is_there_and_orders_follow() {
+    async fn handshake_identifies_data_plane_then_commands_flow() {
         let dir = tempfile::tempdir().unwrap();
         assert!(matches!(connect(dir.path(), "b1").await, Err(LinkError::Absent(_))));
         let listener = DataplaneListener::open(dir.path()).unwrap();
@@ -292,7 +291,7 @@ mod tests {
             assert_eq!(link.ask(Order::Observe).await.unwrap(), Report::Status(Status::default()));
         };
         soon(async { tokio::join!(serve, ask) }).await;
-        // The socket of one that was killed is replaced.
+        // The stale socket of a killed process is replaced.
         drop(listener);
         assert!(matches!(connect(dir.path(), "b1").await, Err(LinkError::Absent(_))));
         DataplaneListener::open(dir.path()).unwrap().close();

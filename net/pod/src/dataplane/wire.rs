@@ -1,10 +1,11 @@
-//! What crosses the data plane's socket and lies in its file. **Fixed early**: versions are only ever added, samples are
-//! kept as tests. Main types: [`Order`] (to the data plane), [`Report`] (from it).
+//! Messages on the data plane's socket, and the types in its state file. **Stable wire format**: versions are only
+//! added, and tests keep a sample of each.
 //!
-//! A frame is one bincode value of an enum whose variants are the versions. Objects travel inside as JSON bytes.
+//! A frame is one bincode-encoded enum whose variants are the versions. API objects are embedded as JSON bytes.
 //!
-//! An exchange: `Hello`, answered by `Welcome`. Then `Observe` and `Stop` are questions; or the feed: `Node`, `Peers`, `Begin`,
-//! every `Object`, `Synced` (what was not named since `Begin` is gone), then what changes, for as long as both live.
+//! A connection starts with `Hello` and `Welcome`. The client then sends either a request (`Observe` or `Stop`) or a
+//! feed. A feed is `Node`, `Peers`, `Begin`, every `Object` and `Synced`, followed by updates while both processes run.
+//! `Synced` deletes the objects that were not sent since `Begin`.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -16,101 +17,103 @@ use net_cluster::codec::{self, Malformed};
 use net_cluster::wire::WireRange;
 use net_cluster::{KeyFingerprint, NodeId};
 
-/// Versions of this file that a binary speaks.
+/// The protocol versions that this binary supports.
 pub const WIRE: WireRange = WireRange { oldest: 1, newest: 1 };
 
-/// Largest frame, in bytes: an object of the API's largest size (3 MiB), or thousands of peers.
+/// Maximum frame size in bytes. Fits the largest API object (3 MiB) or thousands of peers.
 pub const FRAME_LIMIT: usize = 8 << 20;
 
-/// Kinds that the data plane is told of. Numbers are on the wire: new ones go to the end.
+/// The kinds of objects that the data plane receives. Variant order is part of the wire format, so append new kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ObjectKind {
     /// `v1` Service.
     Service,
     /// `discovery.k8s.io/v1` EndpointSlice.
     EndpointSlice,
-    /// What a pod of this node wants of its ports: [`crate::services::HostPorts`].
+    /// The host ports of a local pod: [`crate::services::HostPorts`].
     Pod,
-    /// Addresses that load balancers have here: [`crate::services::Pools`].
+    /// The load balancer address pools: [`crate::services::Pools`].
     Pools,
-    /// A node that is to answer for no load balancer's address. Nothing but its name counts.
+    /// A node that must not announce load balancer addresses. Only its name is used.
     Excluded,
-    /// What policies let a pod of this node receive and send: [`crate::policies::PodRules`]. Those of nobody say that there are policies.
+    /// The ingress and egress rules of a local pod: [`crate::policies::PodRules`]. Rules without a pod indicate that
+    /// policies exist.
     PodRules,
-    /// The sets that a pod of the cluster is in: [`crate::policies::Member`].
+    /// The policy peer sets that a pod in the cluster belongs to: [`crate::policies::Member`].
     PolicyMember,
-    /// Where requests from outside go: [`Order::Object`] holds a `routing::Source`.
+    /// An ingress route. [`DataplaneCommand::Object`] holds a route `Source` from the `ingress-routes` crate.
     Route,
-    /// A Secret's `tls.crt` and `tls.key`, which a route shows.
+    /// The `tls.crt` and `tls.key` of a Secret that a route serves.
     Certificate,
-    /// An administrator's policy. Nodes hear of it beside routes and compile it: no data plane is told.
+    /// A cluster-wide network policy. Nodes receive it along with routes and compile it. It is never sent to the data
+    /// plane.
     ClusterPolicy,
 }
 
 impl ObjectKind {
-    /// What [`Order::Begin`] lists.
+    /// The kinds that [`DataplaneCommand::Begin`] lists.
     pub const SERVED: [Self; 5] = [Self::Service, Self::EndpointSlice, Self::Pod, Self::Pools, Self::Excluded];
 
-    /// What policies are made of.
+    /// The kinds that make up network policies.
     pub const POLICIES: [Self; 2] = [Self::PodRules, Self::PolicyMember];
 
-    /// What the proxy goes by.
+    /// The kinds that configure the ingress proxy.
     pub const ROUTES: [Self; 2] = [Self::Route, Self::Certificate];
 }
 
-/// Which object.
+/// Identifies an object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ObjectRef {
-    /// Its kind.
+    /// The object's kind.
     pub kind: ObjectKind,
-    /// Its namespace; empty where the kind has none.
+    /// The namespace, or empty for cluster-scoped kinds.
     pub namespace: String,
-    /// Its name.
+    /// The object's name.
     pub name: String,
 }
 
-/// What the data plane must know of its own node.
+/// The data plane's configuration for its own node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeFacts {
-    /// Its identity.
+    /// The node ID.
     pub id: NodeId,
     /// The name of its Node object.
     pub name: String,
-    /// Its failure zone; empty where it has none.
+    /// The failure zone, or empty if it has none.
     pub zone: String,
-    /// Addresses of its pods, a range a family.
+    /// The node's pod CIDRs, one per IP family.
     pub pod_ranges: Vec<IpNet>,
-    /// Addresses of all nodes' pods.
+    /// The cluster's pod CIDRs.
     pub all_pod_ranges: Vec<IpNet>,
-    /// Addresses of Services.
+    /// The Service CIDRs.
     pub service_ranges: Vec<IpNet>,
-    /// Addresses of the cluster's DNS, which every node answers itself.
+    /// The cluster DNS addresses, which every node serves locally.
     pub dns: Vec<IpAddr>,
-    /// Suffix of Services' DNS names.
+    /// The cluster domain.
     pub domain: String,
-    /// Where the pods' endpoint listens (UDP).
+    /// The overlay's UDP listen address.
     pub listen: SocketAddr,
-    /// Largest packet of a pod, in bytes.
+    /// The pod MTU in bytes.
     pub mtu: u16,
 }
 
 /// Another member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerFacts {
-    /// Its identity.
+    /// The node ID.
     pub id: NodeId,
     /// The name of its Node object.
     pub name: String,
-    /// The key that proves it.
+    /// The fingerprint of the node's key.
     pub key: KeyFingerprint,
-    /// Where its pods' endpoint listens (UDP), best first.
+    /// The node's overlay UDP addresses, in order of preference.
     pub addresses: Vec<SocketAddr>,
-    /// Addresses of its pods.
+    /// The node's pod CIDRs.
     pub pod_ranges: Vec<IpNet>,
 }
 
 impl PeerFacts {
-    /// As the overlay knows it.
+    /// Converts to the overlay's peer type.
     pub fn overlay(&self) -> OverlayPeer {
         OverlayPeer {
             id: self.id,
@@ -121,86 +124,87 @@ impl PeerFacts {
     }
 }
 
-/// What the data plane is told.
+/// A message to the data plane.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
-    /// Who speaks: first on every connection.
+    /// The first message on every connection.
     Hello {
-        /// What it speaks.
+        /// The sender's supported protocol versions.
         wire: WireRange,
-        /// Which code it is; the data plane is restarted where its own differs.
+        /// The sender's build ID. The data plane is restarted if its own differs.
         build: String,
     },
-    /// The node itself.
+    /// The local node's configuration.
     Node(NodeFacts),
     /// All other members.
     Peers(Vec<PeerFacts>),
-    /// A full list of objects follows, of the kinds that are [`ObjectKind::SERVED`].
+    /// Starts a full list of the objects whose kinds are in [`ObjectKind::SERVED`].
     Begin,
-    /// An object as it is now; `None` where it is gone.
+    /// Creates, updates or deletes an object.
     Object {
-        /// Which.
+        /// The object's identity.
         object: ObjectRef,
-        /// What it is, JSON.
+        /// The object as JSON, or `None` if it was deleted.
         #[serde(with = "serde_bytes")]
         json: Option<Vec<u8>>,
     },
-    /// The list is whole.
+    /// Ends a full list.
     Synced,
-    /// Tell the state, once.
+    /// Requests one status report.
     Observe,
-    /// End. What packets need is left in the kernel unless `remove` says otherwise.
+    /// Stops the data plane. Kernel networking state is left in place unless `remove` is set.
     Stop {
-        /// Take everything away: the node runs no pods any more.
+        /// Remove all networking state, because the node no longer runs pods.
         remove: bool,
     },
-    /// A full list of the objects of these kinds follows.
+    /// Starts a full list of the objects of these kinds.
     BeginOf(Vec<ObjectKind>),
-    /// Other members that are new or have changed; the rest stays.
+    /// Adds or updates some members and leaves the rest unchanged.
     SomePeers(Vec<PeerFacts>),
 }
 
-/// What the data plane says.
+/// A message from the data plane.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Report {
-    /// Answer to a greeting.
+    /// The response to `Hello`.
     Welcome {
-        /// What it speaks.
+        /// The data plane's supported protocol versions.
         wire: WireRange,
-        /// Which code it is.
+        /// The data plane's build ID.
         build: String,
-        /// Its process.
+        /// The data plane's process ID.
         pid: u32,
     },
-    /// Which members it reaches, to whoever feeds it: at first and with each change. Those not known yet are left out.
+    /// Each member's reachability, omitting those whose state is unknown. Sent to the feeding process initially and on
+    /// each change.
     Paths(Vec<(NodeId, bool)>),
-    /// Answer to [`Order::Observe`].
+    /// The response to [`DataplaneCommand::Observe`].
     Status(Status),
-    /// Answer to [`Order::Stop`]: it ends now.
+    /// The response to [`DataplaneCommand::Stop`]. The data plane is exiting.
     Stopping,
-    /// Ports that requests from outside cannot come to, and why, to whoever feeds it: at first and with each change.
+    /// Ingress ports that are unavailable, with the reason. Sent to the feeding process initially and on each change.
     Ports(Vec<(u16, String)>),
 }
 
-/// The state of a data plane, for people.
+/// The data plane's status, for display.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Status {
-    /// Its process.
+    /// The process ID.
     pub pid: u32,
-    /// Since when it runs, in seconds.
+    /// Uptime in seconds.
     pub uptime_seconds: u64,
-    /// Whether a control process feeds it just now.
+    /// Whether a control process is currently feeding it.
     pub fed: bool,
     /// Members other than this node.
     pub peers: u32,
-    /// Those that it reaches.
+    /// The number of reachable peers.
     pub peers_reached: u32,
-    /// Services that it serves.
+    /// The number of Services served.
     pub services: u32,
-    /// Elements in the kernel's table.
+    /// The number of elements in the nftables table.
     pub elements: u32,
-    /// What does not work, in words.
+    /// Descriptions of current problems.
     pub troubles: Vec<String>,
 }
 
@@ -215,12 +219,11 @@ enum ReportFrame {
 }
 
 impl Order {
-    /// Its frame.
+    /// Encodes the command as a frame.
     pub fn encode(self) -> Vec<u8> {
         codec::encode(&OrderFrame::V1(self))
     }
 
-    /// From a frame.
     pub(super) fn decode(frame: &[u8]) -> Result<Self, Malformed> {
         let OrderFrame::V1(order) = codec::decode::<_, FRAME_LIMIT>(frame)?;
         Ok(order)
@@ -228,12 +231,11 @@ impl Order {
 }
 
 impl Report {
-    /// Its frame.
+    /// Encodes the report as a frame.
     pub fn encode(self) -> Vec<u8> {
         codec::encode(&ReportFrame::V1(self))
     }
 
-    /// From a frame.
     pub(super) fn decode(frame: &[u8]) -> Result<Self, Malformed> {
         let ReportFrame::V1(report) = codec::decode::<_, FRAME_LIMIT>(frame)?;
         Ok(report)

@@ -1,4 +1,4 @@
-//! The messages that [`Netlink`](super::Netlink) sends. What the kernel fills in by itself is left out.
+//! Builds the messages that [`Netlink`](super::Netlink) sends. Fields that the kernel fills in are omitted.
 
 use std::{
     net::IpAddr,
@@ -19,15 +19,15 @@ use netlink_packet_route::{
 
 use super::Mac;
 
-/// A pair of links, one of them in another network namespace.
+/// A veth pair with one end in another network namespace.
 pub(crate) struct Veth<'a> {
-    /// Name and address of the end here.
+    /// Name and MAC address of the local end.
     pub(crate) here: (&'a str, Mac),
-    /// Name and address of the end there.
+    /// Name and MAC address of the peer end.
     pub(crate) there: (&'a str, Mac),
-    /// The namespace of the end there.
+    /// The peer end's namespace.
     pub(crate) namespace: BorrowedFd<'a>,
-    /// Largest packet of both ends, in bytes.
+    /// The MTU of both ends.
     pub(crate) mtu: u32,
 }
 
@@ -70,7 +70,7 @@ pub(super) fn address(link: u32, address: IpAddr) -> AddressMessage {
     message.header.index = link;
     message.header.family = family(address);
     message.header.prefix_len = bits(address);
-    // Nobody else can have it: looking for a duplicate would only make it unusable for a second.
+    // The address is unique, and duplicate address detection would make it unusable for a second.
     message.header.flags = AddressHeaderFlags::Nodad;
     message.attributes = vec![AddressAttribute::Local(address), AddressAttribute::Address(address)];
     message
@@ -98,36 +98,35 @@ pub(super) fn neighbour(link: u32, address: IpAddr, mac: Mac) -> NeighbourMessag
     message
 }
 
-/// Where packets go.
+/// A route's target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Target {
-    /// Onto the link, to the destination itself.
+    /// Directly connected on this link.
     Link(u32),
-    /// Onto the link, to this next hop, which need not be within reach of any other route.
+    /// Via this gateway on this link. The gateway is `onlink`, so it needs no route.
     Gateway(u32, IpAddr),
-    /// Nowhere: the sender is told that it is unreachable.
+    /// Rejected as unreachable.
     Unreachable,
-    /// Nowhere, silently.
+    /// Dropped silently (blackhole).
     Discard,
 }
 
 /// A route of the main table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Route {
-    /// For which packets.
+    /// The destination prefix.
     pub(crate) to: IpNet,
-    /// Where they go.
     pub(crate) target: Target,
-    /// The source that packets of this machine get which have none yet.
+    /// The preferred source address for locally generated packets.
     pub(crate) source: Option<IpAddr>,
-    /// Of several routes to the same the lowest is taken; 0 leaves it to the kernel.
+    /// The lowest metric wins among routes to the same destination. 0 uses the kernel's default.
     pub(crate) metric: u32,
-    /// The kernel's name of the congestion control that TCP has on this way.
+    /// The name of the TCP congestion control algorithm for this route.
     pub(crate) congestion: Option<String>,
 }
 
 impl Route {
-    /// A route that leads nowhere yet.
+    /// Creates an unreachable route.
     pub(crate) fn new(to: IpNet) -> Self {
         Self { to, target: Target::Unreachable, source: None, metric: 0, congestion: None }
     }
@@ -160,7 +159,7 @@ impl Route {
     }
 }
 
-/// Any route of the main table to this destination.
+/// Builds a message that matches any main-table route to this destination.
 pub(super) fn route_to(to: IpNet) -> RouteMessage {
     let mut message = RouteMessage::default();
     message.header.address_family = family(to.addr());

@@ -1,5 +1,5 @@
-//! What arrives at the pods' port: a thread opens sealed packets where they lie and gives them to the kernel; QUIC's datagrams go on to quinn.
-//! Main type: [`Inbox`].
+//! The overlay's receive path. One thread decrypts packets in place and writes them to the kernel. QUIC packets are
+//! passed to quinn.
 
 use std::{
     io::{self, ErrorKind, IoSliceMut},
@@ -22,28 +22,30 @@ use super::{
 };
 use net_cluster::cipher::{HEADER, Header, Kind, OVERHEAD, is_quic};
 
-/// What one call of the kernel gives at most, each up to 64 KiB: datagrams of one peer that it joined.
+/// Buffers per receive call. Each holds up to 64 KiB of datagrams from one peer, coalesced by GRO.
 const BUFFERS: usize = 8;
 
-/// Bytes of the largest datagram, joined or not.
+/// Maximum size of a datagram or a coalesced batch, in bytes.
 const DATAGRAM_MAX: usize = 65_535;
 
-/// After one so long the next is read alone: it is opened while it is still in the processor's cache, and calls are few anyhow.
+/// After a buffer this large, read one buffer at a time. It is then decrypted while still in the CPU cache, and system
+/// calls are infrequent anyway.
 const LONG: usize = 16 << 10;
 
-/// Calls before those who wait for this thread have their turn.
+/// Receive calls before yielding to other tasks on this thread.
 const TURN: usize = 16;
 
-/// So many joined datagrams in a row of which nothing could be opened although their key is known: the kernel joins them wrongly.
+/// GRO is considered broken after this many consecutive coalesced buffers in which nothing decrypts despite a known
+/// key.
 const JOINED_BADLY: u32 = 64;
 
-/// Packets of a peer on their way to the kernel.
+/// A peer's packets that are waiting to be written to the kernel.
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
     pieces: Vec<Piece>,
-    /// Ends of the last packet that was admitted: most follow one of the same flow.
+    /// Source and destination of the last admitted packet. Most packets follow one of the same flow.
     admitted: Option<(IpAddr, IpAddr)>,
-    /// Who opened the last packet.
+    /// The key ID and decryptor of the last packet.
     opener: Option<(u32, Arc<Opener>)>,
     joined_badly: u32,
 }
@@ -75,7 +77,7 @@ impl Engine {
                     }
                     Err(error) => {
                         if error.kind() != ErrorKind::WouldBlock {
-                            debug!(%error, "the pods' port could not be read");
+                            debug!(%error, "cannot read from the overlay socket");
                         }
                         ready.clear_ready();
                         break;
@@ -86,13 +88,13 @@ impl Engine {
         }
     }
 
-    /// Takes what the kernel gave as one: datagrams of one peer, all but the last of one length.
+    /// Handles one receive buffer: datagrams from one peer, all of the same size except the last.
     fn take(&self, inbox: &mut Inbox, buffer: &mut [u8], meta: &RecvMeta) {
         let step = meta.stride.max(1);
         if buffer.chunks(step).all(is_quic) {
             return self.port.leave_to_quic(buffer, *meta);
         }
-        // What was known may have ended since.
+        // The cached key and route may be stale.
         (inbox.opener, inbox.admitted) = (None, None);
         inbox.pieces.clear();
         let (way, count) = (Way { to: meta.addr, from: meta.dst_ip }, buffer.len().div_ceil(step));
@@ -118,7 +120,7 @@ impl Engine {
         }
     }
 
-    /// Where the kernel joins datagrams wrongly, it is told to leave that.
+    /// Disables GRO if the kernel coalesces datagrams incorrectly.
     fn note_joined(&self, inbox: &mut Inbox, is_bad: bool) {
         inbox.joined_badly = if is_bad { inbox.joined_badly + 1 } else { 0 };
         if inbox.joined_badly == JOINED_BADLY {
@@ -126,7 +128,7 @@ impl Engine {
         }
     }
 
-    /// Opens a datagram; a packet that is admitted is where it lay.
+    /// Decrypts a datagram in place and returns the packet's position if it is admitted.
     fn unseal(&self, inbox: &mut Inbox, datagram: &mut [u8], way: Way) -> Result<Option<Piece>, Unopened> {
         let header = Header::read(datagram).ok_or(Unopened::Strange)?;
         let (opener, length) = match &mut inbox.opener {
@@ -159,7 +161,7 @@ impl Engine {
         Ok(None)
     }
 
-    /// Tells a peer that a packet of this length came.
+    /// Acknowledges a probe of this length.
     fn tell_heard(&self, opener: &Opener, length: usize) {
         let Some(tunnel) = opener.tunnel.upgrade() else { return };
         let Some(sealed) = tunnel.sealed() else { return };
@@ -169,7 +171,8 @@ impl Engine {
         self.port.post(sealed.way(), &answer);
     }
 
-    /// A peer speaks for its own ranges only, and only to ours. `admitted` are ends that were found good.
+    /// Admits a packet only if its source is in the peer's CIDRs and its destination is in ours. `admitted` caches the
+    /// last accepted pair.
     pub(super) fn admits(&self, slot: &Arc<Slot>, packet: &[u8], admitted: &mut Option<(IpAddr, IpAddr)>) -> bool {
         let ends = ends(packet);
         if ends.is_some() && ends == *admitted {
@@ -187,12 +190,12 @@ impl Engine {
         is_good
     }
 
-    /// Gives the kernel packets that were admitted.
+    /// Writes admitted packets to the kernel.
     pub(super) fn deliver(&self, buffer: &mut [u8], pieces: &[Piece]) {
         let (taken, why) = self.device.write(buffer, pieces);
         Counters::add(&self.counters.received, taken);
         if let Some(error) = why {
-            debug!(%error, "packets not taken by the kernel");
+            debug!(%error, "the kernel rejected packets");
             Counters::add(&self.counters.malformed, pieces.len() - taken);
         }
     }

@@ -1,4 +1,4 @@
-//! How the engine comes by tunnels: dialing, accepting, judging, and telling which paths are dead.
+//! Establishes overlay tunnels: dials, accepts and authorizes peers, and reports dead paths.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -24,48 +24,49 @@ use net_cluster::{
     tls::{self, Expect},
 };
 
-/// How long a path may be without a tunnel before it is dead: at the start, and after the peer ended one, as it does to start anew.
+/// How long a path may have no tunnel before it is dead. Applies at startup and after the peer closes a tunnel, for
+/// example to restart.
 const FOUND_WITHIN: Duration = Duration::from_secs(3);
 
-/// The same where the peer said goodbye for good.
+/// The same limit after the peer announced that it stops permanently.
 const BACK_WITHIN: Duration = Duration::from_millis(500);
 
-/// The node with the higher id lets the other dial first, so that two connections are seldom made.
+/// The node with the higher ID waits this long before dialing, which makes duplicate connections rare.
 const LET_THE_OTHER_DIAL: Duration = Duration::from_millis(250);
 
-/// Time between dials: grows from one to the other, each with jitter.
+/// Bounds of the exponential backoff between dials. Jitter is added.
 const REDIAL_FIRST: Duration = Duration::from_millis(100);
 const REDIAL_MAX: Duration = Duration::from_secs(2);
 
-/// Handshakes under way at once: 200 nodes that come back at once fit.
+/// Maximum concurrent handshakes. Large enough for 200 nodes that reconnect at once.
 const HANDSHAKES: usize = 512;
 
-/// From so many on, a peer must first show that it receives at the address it sends from (RFC 9000 §8.1.2).
+/// Above this many concurrent handshakes, a peer must first pass address validation (RFC 9000 §8.1.2).
 const HANDSHAKES_UNVALIDATED: usize = 128;
 
-/// A handshake takes a round trip or two.
+/// A handshake takes one or two round trips.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Keys are replaced after so long, used up or not: what somebody learns of one end is of no use for packets older than that.
+/// Keys are rotated after this long regardless of use, so that a compromised node does not expose older traffic.
 const KEYS_LAST: Duration = Duration::from_secs(3600);
 
-/// Between two tries to replace them; half of what a key seals is left then.
+/// Retry interval for key rotation. Rotation starts when a key has half of its packet budget left.
 const RENEW_AGAIN: Duration = Duration::from_secs(5);
 
-/// A narrow way has been felt out after so long.
+/// Time allowed for path MTU discovery on a tunnel that started with the minimum MTU.
 const FELT_OUT_AFTER: Duration = Duration::from_secs(5);
 
-/// Of two tunnels the other one is read for so long yet.
+/// How long a duplicate tunnel is still read before it is closed.
 const CLOSE_OTHER_AFTER: Duration = Duration::from_secs(1);
 
-/// Whether the peer said that it stops for good.
+/// Returns whether the peer announced that it stops permanently.
 fn has_left(reason: &ConnectionError) -> bool {
     matches!(reason, ConnectionError::ApplicationClosed(close) if close.error_code == code::LEFT)
 }
 
 impl Engine {
-    /// Puts a tunnel to use whose peer is proven. Both sides may dial at once and judge at different times, so that one which is not
-    /// preferred is read a while yet: the peer may have sent on it.
+    /// Starts using an authenticated tunnel. Both sides may dial at once and choose at different times, so the losing
+    /// tunnel is read a little longer in case the peer sent on it.
     fn adopt(self: &Arc<Self>, slot: &Arc<Slot>, origin: Origin, tunnel: &Arc<Tunnel>) {
         debug!(peer = %slot.id, dialed_by = %origin.dialed_by, "tunnel up");
         tokio::spawn(self.clone().downlink(slot.clone(), tunnel.clone()));
@@ -77,7 +78,7 @@ impl Engine {
         }
     }
 
-    /// Accepts until the endpoint closes.
+    /// Accepts connections until the endpoint closes.
     pub(super) async fn accept(self: Arc<Self>) {
         let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
         while let Some(incoming) = self.endpoint.accept().await {
@@ -93,7 +94,7 @@ impl Engine {
         }
     }
 
-    /// Judges one that dialed, by its proven key.
+    /// Authorizes an incoming connection by its authenticated key.
     async fn greet(self: Arc<Self>, incoming: Incoming, _permit: OwnedSemaphorePermit) {
         let address = incoming.remote_address();
         let mut server = self.server.clone();
@@ -102,9 +103,9 @@ impl Engine {
         let connection = match timeout(HANDSHAKE_TIMEOUT, connecting).await {
             Ok(Ok(connection)) => connection,
             failed => {
-                // He was heard: what we answered may have been too long for the way.
+                // The peer's packet arrived, so our response may have exceeded the path MTU.
                 self.widths.lost(address.ip());
-                return debug!(%address, ?failed, "handshake failed or took too long");
+                return debug!(%address, ?failed, "handshake failed or timed out");
             }
         };
         let caller = match tls::proven_key(connection.peer_identity()) {
@@ -117,19 +118,19 @@ impl Engine {
         };
         let tunnel = Arc::new(Tunnel::new(connection));
         let Some(slot) = slot else {
-            debug!(%address, ?caller, "caller refused");
+            debug!(%address, ?caller, "caller rejected");
             return tunnel.close(code::REFUSED, "not a member");
         };
         match tunnel.greeted().await {
             Ok(greeting) => self.welcome(&slot, greeting, &tunnel),
             Err(reason) => {
                 self.note(address, &reason);
-                debug!(%address, %reason, "caller did not greet");
+                debug!(%address, %reason, "no greeting from caller");
             }
         }
     }
 
-    /// A greeting is as long as any packet: where one was lost, here or there, the way is narrow.
+    /// A greeting is padded to full packet size, so losing one in either direction indicates a small path MTU.
     fn note(&self, address: SocketAddr, reason: &GreetingError) {
         match reason {
             GreetingError::Timeout(_) => self.widths.lost(address.ip()),
@@ -140,34 +141,34 @@ impl Engine {
         }
     }
 
-    /// Greets one that dialed, and puts its tunnel to use.
+    /// Sends the greeting on an accepted tunnel and starts using it.
     fn welcome(self: &Arc<Self>, slot: &Arc<Slot>, theirs: Greeting, tunnel: &Arc<Tunnel>) {
         match tunnel.greet(self.greeting(slot, tunnel)) {
             Ok(()) => {
                 self.seal_to(tunnel, theirs);
                 self.adopt(slot, Origin { dialed_by: slot.id, instance: theirs.instance }, tunnel);
             }
-            Err(reason) => debug!(peer = %slot.id, %reason, "not greeted"),
+            Err(reason) => debug!(peer = %slot.id, %reason, "cannot send greeting"),
         }
     }
 
-    /// What this node says at first to a peer, whose sealed packets are opened from now on.
+    /// Builds this node's greeting and starts accepting the peer's encrypted datagrams.
     fn greeting(&self, slot: &Arc<Slot>, tunnel: &Arc<Tunnel>) -> Greeting {
         let seals = self.carriage != Carriage::Quic;
         let id = seals.then(|| self.openers.add(slot, tunnel, self.packets_per_key)).flatten();
         Greeting { instance: self.instance, offer: id.map(|id| Offer { id, longest: self.mtu }) }
     }
 
-    /// Seals what goes to a peer that opens it.
+    /// Switches to encrypted datagrams if the peer offers to accept them.
     fn seal_to(&self, tunnel: &Tunnel, theirs: Greeting) {
         if let Some(offer) = theirs.offer.filter(|_| self.carriage != Carriage::Quic) {
             tunnel.seal(offer, self.mtu, self.packets_per_key);
         }
     }
 
-    /// Whoever dialed gives the way fresh keys in time, by a new connection; the one before is used until then.
+    /// Rotates keys by opening a new connection, on the side that dialed. The old connection is used until then.
     async fn renew(self: Arc<Self>, slot: Arc<Slot>, mut tunnel: Arc<Tunnel>) {
-        // QUIC sees to its own keys.
+        // QUIC datagrams do not need this, because QUIC updates its own keys.
         while tunnel.sealed().is_some() {
             tokio::select! {
                 () = tunnel.worn().notified() => {}
@@ -181,14 +182,14 @@ impl Engine {
                         tunnel = fresh;
                         break;
                     }
-                    Err(reason) => debug!(peer = %slot.id, %reason, "no fresh keys yet, next try in {RENEW_AGAIN:?}"),
+                    Err(reason) => debug!(peer = %slot.id, %reason, "cannot rotate keys, retrying in {RENEW_AGAIN:?}"),
                 }
                 sleep(RENEW_AGAIN).await;
             }
         }
     }
 
-    /// Keeps the way to one peer, for as long as it is one.
+    /// Maintains the tunnel to one peer until the peer is removed.
     pub(super) async fn keep(self: Arc<Self>, slot: Arc<Slot>) {
         let mut patience = FOUND_WITHIN;
         loop {
@@ -200,12 +201,12 @@ impl Engine {
         }
     }
 
-    /// Waits for a tunnel's end; tells how long the next one may take.
+    /// Waits for a tunnel to close. Returns how long the next one may take before the path is dead.
     async fn outlast(&self, slot: &Slot, tunnel: &Tunnel) -> Duration {
         let reason = tokio::select! {
             reason = tunnel.closed() => reason,
             () = self.until_silent(slot) => {
-                tunnel.close(code::SILENT, "not heard");
+                tunnel.close(code::SILENT, "heartbeat timeout");
                 ConnectionError::TimedOut
             }
         };
@@ -218,32 +219,33 @@ impl Engine {
         }
     }
 
-    /// Waits for a tunnel that stands, dialing all the while. The path is told dead when its time has come.
+    /// Dials until a tunnel is open. Marks the path dead at `dead_at`.
     async fn seek(self: &Arc<Self>, slot: &Arc<Slot>, dead_at: Instant) {
         let mut adopted = slot.adopted.subscribe();
         let dying = async {
             sleep_until(dead_at).await;
-            info!(peer = %slot.id, "no way to this node");
+            info!(peer = %slot.id, "node is unreachable over the overlay");
             self.directory.tell(slot.id, PathState::Dead);
             std::future::pending::<()>().await;
         };
         tokio::select! {
             () = self.dial(slot) => {}
             () = dying => {}
-            // The sender is the slot's own.
+            // The slot owns the sender, so this cannot fail.
             _ = adopted.wait_for(|_| slot.standing().is_some()) => {}
         }
     }
 
     async fn dial(self: &Arc<Self>, slot: &Arc<Slot>) {
         let mut pause = if self.me < slot.id { Duration::ZERO } else { LET_THE_OTHER_DIAL };
-        // Who does not answer is away, or never got a packet so long.
+        // No response means that the peer is down or that full-size packets are lost, so also try the minimum MTU.
         for narrow in [false, true, true].into_iter().cycle() {
             if slot.standing().is_some() {
                 return;
             }
             sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
-            // Not broken off when the other side's dial succeeds first: it may have given up its own for this one.
+            // Spawn the dial so that it continues if the peer's dial succeeds first. The peer may have dropped its
+            // connection in favour of this one.
             let dialing = tokio::spawn(self.clone().dial_once(slot.clone(), narrow));
             if let Err(error) = dialing.await {
                 error!(%error, "dialing panicked");
@@ -264,18 +266,18 @@ impl Engine {
         match self.connect(&slot, narrow).await {
             Ok((origin, tunnel)) => {
                 self.adopt(&slot, origin, &tunnel);
-                // Sealed packets find out for themselves how long they may be.
+                // Encrypted datagrams have their own path MTU discovery.
                 if tunnel.sealed().is_some() {
                     tokio::spawn(self.renew(slot, tunnel));
                 } else if narrow {
                     tokio::spawn(self.widen(slot, tunnel));
                 }
             }
-            Err(reason) => debug!(peer = %slot.id, %reason, "not reached"),
+            Err(reason) => debug!(peer = %slot.id, %reason, "cannot connect to peer"),
         }
     }
 
-    /// Where all packets fit after all, the peer was only away: the way gets one size for good.
+    /// If full-size packets fit after all, the peer was only down. Reconnects with a fixed MTU.
     async fn widen(self: Arc<Self>, slot: Arc<Slot>, tunnel: Arc<Tunnel>) {
         sleep(FELT_OUT_AFTER).await;
         if !tunnel.is_open() || !self.widths.fit(tunnel.limit()) {

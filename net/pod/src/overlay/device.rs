@@ -1,6 +1,7 @@
-//! The TUN device between the kernel's routes and the tunnels. Main type: [`Device`].
+//! The TUN device between the kernel's routing and the tunnels.
 //!
-//! The kernel hands over super-packets of up to 64 KiB and takes them back (`vnet_hdr`), so that it runs once per batch.
+//! With `vnet_hdr`, the device exchanges GSO packets of up to 64 KiB, so the kernel's network stack runs once per
+//! batch.
 
 use std::{
     collections::BTreeSet,
@@ -26,30 +27,33 @@ use crate::{
 };
 use net_cluster::socket::udp::awaited;
 
-/// Name of the device. One per network namespace: it belongs to the node.
+/// The device name. There is one per network namespace, owned by the node.
 pub const OVERLAY_LINK: &str = "mesh0";
 
-/// Routes of this metric hold what would otherwise leave in clear by a default route while the device is gone.
+/// Metric of the blackhole routes that stop pod traffic from leaving unencrypted via the default route while the device
+/// is gone.
 const GUARD_METRIC: u32 = 8_192;
 
-/// Queues of the device, each with a thread: one a core, and some on small machines, too, for the sake of those who do not send much.
+/// Bounds on the number of device queues, each with its own thread. There is one per core, but small machines also get
+/// several so that light flows do not wait behind heavy ones.
 const QUEUES_MIN: usize = 4;
 const QUEUES_MAX: usize = 16;
 
-/// See the module.
+/// A multi-queue TUN device.
 #[derive(Debug)]
 pub(super) struct Device {
-    /// A queue each. The kernel keeps a flow in the one in which its answers were written, so that no flow waits behind all others.
+    /// One file per queue. The kernel sends a flow to the queue that its replies were written to, which spreads the
+    /// flows.
     queues: Vec<File>,
-    /// Whether the kernel takes several datagrams as one packet.
+    /// Whether the kernel supports UDP GSO on the device.
     joins_udp: bool,
 }
 
 impl Device {
-    /// Makes the device in the calling thread's network namespace; it ends with this process.
+    /// Creates the device in the calling thread's network namespace. It is removed when this process exits.
     pub(super) fn open(mtu: u16, addresses: &[IpAddr]) -> io::Result<Self> {
         let mut netlink = Netlink::open()?;
-        // The kernel would let a second process have a queue of it.
+        // The kernel would otherwise let a second process attach a queue to the existing device.
         if netlink.link(OVERLAY_LINK)?.is_some() {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
@@ -71,18 +75,18 @@ impl Device {
         Ok(Self { queues: queues.collect::<io::Result<_>>()?, joins_udp })
     }
 
-    /// How many queues there are.
     pub(super) fn queues(&self) -> usize {
         self.queues.len()
     }
 
-    /// To read packets from, each after what the kernel says of it ([`Offload`]); to be made where it is awaited.
+    /// Returns a reader for a queue. Each packet is prefixed with an [`Offload`] header. Call this on the runtime that
+    /// awaits it.
     pub(super) fn reader(&self, queue: usize) -> io::Result<AsyncFd<File>> {
         awaited(self.queues[queue].try_clone()?, Interest::READABLE)
     }
 
-    /// Gives the kernel packets that lie in a buffer; those of one flow that follow each other as one. Tells how many it took, and the
-    /// first reason for others.
+    /// Writes packets to the kernel, coalescing consecutive packets of a flow. Returns the number written and the first
+    /// error.
     pub(super) fn write(&self, buffer: &mut [u8], mut pieces: &[Piece]) -> (usize, Option<io::Error>) {
         let (mut taken, mut why) = (0, None);
         while !pieces.is_empty() {
@@ -108,7 +112,7 @@ impl Device {
         (&self.queues[queue]).write_vectored(&parts[..=pieces.len()]).map(drop)
     }
 
-    /// Gives the kernel a packet of our own.
+    /// Writes a locally generated packet.
     pub(super) fn write_one(&self, packet: &[u8]) -> io::Result<()> {
         let about = Offload::default().to_bytes();
         (&self.queues[0]).write_vectored(&[IoSlice::new(&about), IoSlice::new(packet)]).map(drop)
@@ -116,10 +120,10 @@ impl Device {
 }
 
 fn link(netlink: &mut Netlink) -> io::Result<u32> {
-    netlink.link(OVERLAY_LINK)?.ok_or_else(|| io::Error::other("the TUN device was removed by somebody else"))
+    netlink.link(OVERLAY_LINK)?.ok_or_else(|| io::Error::other("the TUN device was removed by another process"))
 }
 
-/// Makes the kernel's routes over the device those of `wanted`, where `present` are there.
+/// Updates the routes over the device from `present` to `desired`.
 pub(super) fn set_routes(present: &BTreeSet<IpNet>, wanted: &BTreeSet<IpNet>, addresses: &[IpAddr]) -> io::Result<()> {
     let mut netlink = Netlink::open()?;
     let link = link(&mut netlink)?;
@@ -128,7 +132,7 @@ pub(super) fn set_routes(present: &BTreeSet<IpNet>, wanted: &BTreeSet<IpNet>, ad
     }
     for new in wanted.difference(present) {
         let source = addresses.iter().copied().find(|address| address.is_ipv4() == new.addr().is_ipv4());
-        // Of a family that nobody here has: the kernel may refuse it.
+        // This node has no address of that IP family, so the kernel may reject the route.
         if source.is_none() {
             continue;
         }
@@ -138,13 +142,13 @@ pub(super) fn set_routes(present: &BTreeSet<IpNet>, wanted: &BTreeSet<IpNet>, ad
     Ok(())
 }
 
-/// Takes all these routes away, the guarding ones too.
+/// Removes these routes and their blackhole routes.
 pub(super) fn clear_routes(present: &BTreeSet<IpNet>) -> io::Result<()> {
     let mut netlink = Netlink::open()?;
     present.iter().try_for_each(|range| remove_routes(&mut netlink, *range))
 }
 
-/// A route goes by its metric; the kernel takes the lowest that is there.
+/// Each deletion removes the route with the lowest metric, so two are needed.
 fn remove_routes(netlink: &mut Netlink, range: IpNet) -> io::Result<()> {
     netlink.delete_route(range)?;
     netlink.delete_route(range)

@@ -1,5 +1,5 @@
-//! What all parts share, and what follows the membership. Main type: [`Engine`]; how it comes by tunnels is in
-//! [`connect`](super::connect), packets go out in [`uplink`](super::uplink) and come in by [`arrivals`](super::arrivals), a thread each.
+//! The overlay's shared state, and the task that keeps peers and routes in sync with the membership. Sibling modules
+//! add tunnel setup and the send and receive paths, which run on their own threads.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -33,21 +33,21 @@ use net_cluster::{
     tls::{self, Credentials},
 };
 
-/// Routes that the kernel refused are tried again after so long.
+/// Retry interval after a route update fails.
 const ROUTES_RETRY: Duration = Duration::from_secs(1);
 
-/// Peers hear of a close within so long, or find out by themselves.
+/// How long to wait for peers to receive the close. After that, they rely on their timeouts.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// See the module.
+/// The state shared by all overlay threads.
 pub(super) struct Engine {
     pub(super) me: NodeId,
-    /// Tells peers this process from the ones before.
+    /// Distinguishes this process from earlier ones on the same node.
     pub(super) instance: u64,
     addresses: Vec<IpAddr>,
     pub(super) endpoint: quinn::Endpoint,
     pub(super) credentials: Arc<Credentials>,
-    /// Settings for those who dial, but for how long packets are.
+    /// Configuration for incoming connections, without the MTU settings.
     pub(super) server: quinn::ServerConfig,
     pub(super) widths: Widths,
     pub(super) table: Arc<PeerTable>,
@@ -56,15 +56,15 @@ pub(super) struct Engine {
     pub(super) openers: Openers,
     pub(super) device: Device,
     pub(super) carriage: Carriage,
-    /// Longest packet of a pod.
+    /// The pod MTU.
     pub(super) mtu: u16,
-    /// Packets that one key seals at most.
+    /// Maximum number of packets encrypted with one key.
     pub(super) packets_per_key: u64,
     pub(super) counters: Arc<Counters>,
 }
 
 impl Engine {
-    /// Binds the port and makes the device. Must run within the runtime that is to run it.
+    /// Binds the port and creates the device. Call this on the runtime that will run the engine.
     pub(super) fn open(config: &OverlayConfig, packets_per_key: u64) -> Result<Arc<Self>, OverlayError> {
         let credentials = credentials(config)?;
         let server = quinn::ServerConfig::with_crypto(Arc::new(tls::server(credentials.clone(), tls::PODS)?));
@@ -98,33 +98,33 @@ impl Engine {
         }))
     }
 
-    /// Runs until the endpoint closes; whoever stops it drops this.
+    /// Runs until the endpoint closes. Drop the future to stop it.
     pub(super) async fn run(self: Arc<Self>, peers: watch::Receiver<Vec<OverlayPeer>>) -> io::Error {
         tokio::select! {
             () = self.clone().accept() => io::Error::other("the endpoint closed"),
-            () = self.clone().follow(peers) => io::Error::other("the membership is followed no more"),
+            () = self.clone().follow(peers) => io::Error::other("the membership watch stopped"),
         }
     }
 
-    /// Says goodbye, and takes the routes away where nobody is to come after.
+    /// Closes all connections. If `permanent` is set, also removes the routes.
     pub(super) async fn close(&self, for_good: bool) {
         if for_good {
             let ranges: BTreeSet<IpNet> =
                 self.directory.slots().iter().flat_map(|slot| slot.peer.load().pod_ranges.clone()).collect();
             if let Err(error) = device::clear_routes(&ranges) {
-                warn!(%error, "routes to other nodes' pods stay behind");
+                warn!(%error, "cannot remove the routes to other nodes' pods");
             }
         }
         self.endpoint.close(if for_good { code::LEFT } else { code::STOPPED }, b"stopping");
         let _ = timeout(CLOSE_TIMEOUT, self.endpoint.wait_idle()).await;
     }
 
-    /// Packets that a peer sends as QUIC datagrams, until its tunnel ends.
+    /// Receives the packets that a peer sends as QUIC datagrams, until its tunnel closes.
     pub(super) async fn downlink(self: Arc<Self>, slot: Arc<Slot>, tunnel: Arc<Tunnel>) {
         let (mut batch, mut buffer, mut pieces) = (Vec::with_capacity(BATCH), Vec::new(), Vec::new());
         while tunnel.receive(&mut batch).await.is_ok() {
             slot.hear();
-            // The peer asked whether this node lives.
+            // Empty datagrams are liveness probes.
             batch.retain(|packet| !packet.is_empty());
             let mut admitted = None;
             for packet in batch.drain(..).filter(|packet| self.admits(&slot, packet, &mut admitted)) {
@@ -138,7 +138,7 @@ impl Engine {
         self.openers.remove(&tunnel);
     }
 
-    /// Keeps peers and routes those of the membership; where nobody tells any more, what is known stays.
+    /// Keeps peers and routes in sync with the membership. If the sender is dropped, the last state stays in effect.
     async fn follow(self: Arc<Self>, mut peers: watch::Receiver<Vec<OverlayPeer>>) {
         let mut keepers: HashMap<NodeId, AbortHandle> = HashMap::new();
         let mut routed = BTreeSet::new();
@@ -150,7 +150,7 @@ impl Engine {
                 Ok(()) => routed = wanted,
                 Err(error) => {
                     is_routed = false;
-                    warn!(%error, "routes to other nodes' pods not set, next try in {ROUTES_RETRY:?}");
+                    warn!(%error, "cannot set the routes to other nodes' pods, retrying in {ROUTES_RETRY:?}");
                 }
             }
             tokio::select! {
@@ -162,14 +162,14 @@ impl Engine {
         }
     }
 
-    /// Tells all parts who the peers are; returns their ranges.
+    /// Applies a new peer list and returns the peers' pod CIDRs.
     fn update(
         self: &Arc<Self>,
         peers: Vec<OverlayPeer>,
         keepers: &mut HashMap<NodeId, AbortHandle>,
     ) -> BTreeSet<IpNet> {
         for refused in self.table.replace(peers.iter().map(member).collect(), &[]) {
-            warn!(%refused, "a peer is not taken");
+            warn!(%refused, "ignoring a peer");
         }
         let table = self.table.load();
         let is_known = |peer: &OverlayPeer| table.get(peer.id).is_some_and(|known| known.key == peer.key);
@@ -188,13 +188,13 @@ impl Engine {
     }
 }
 
-/// A peer as the table wants it. What it is to the quorum does not matter here.
+/// Converts a peer for the peer table. The role is irrelevant to the overlay.
 fn member(peer: &OverlayPeer) -> Peer {
     let OverlayPeer { id, key, addresses, .. } = peer;
     Peer { id: *id, key: *key, addresses: addresses.clone(), role: Role::Worker, name: String::new() }
 }
 
-/// Peers know the key; what is said around it nobody reads.
+/// Creates a self-signed certificate. Peers check only the key.
 fn credentials(config: &OverlayConfig) -> Result<Arc<Credentials>, OverlayError> {
     let key = config.identity.key();
     let certificate =

@@ -1,4 +1,4 @@
-//! What a fuzz target reaches of what peers send, see [`crate::fuzz`]. For nothing else.
+//! Fuzzing entry point for packets from peers. See [`crate::fuzz`]. Not for other use.
 
 use super::{
     MTU_MIN,
@@ -9,8 +9,8 @@ use super::{
 };
 use net_cluster::cipher::Header;
 
-/// What a peer sends once it is opened, of any bytes: a length in 2 bytes, then packets of it, one after the other. They are joined for the
-/// kernel and, as it would hand them over, cut again.
+/// Treats the input as decrypted packets: a 2-byte length, then consecutive packets of that length. Coalesces them as
+/// for the kernel and segments the result again.
 pub(crate) fn pass_packets(bytes: &[u8]) {
     let _ = (Header::read(bytes), Offer::read(bytes), Offload::split(bytes));
     let Some((length, packets)) = bytes.split_first_chunk() else { return };
@@ -26,7 +26,7 @@ pub(crate) fn pass_packets(bytes: &[u8]) {
             let after = now[1..].iter().flat_map(|piece| &piece.of(&buffer)[usize::from(joined.offload.head)..]);
             let packet: Vec<u8> = now[0].of(&buffer).iter().chain(after).copied().collect();
             if let Ok(segments) = Segments::of(&joined.offload, &packet, MTU_MIN.into()) {
-                assert!(segments.complete().all(|one| one.len() <= MTU_MIN.into()), "longer than the path carries");
+                assert!(segments.complete().all(|one| one.len() <= MTU_MIN.into()), "a segment exceeds the path MTU");
             }
             rest = later;
         }

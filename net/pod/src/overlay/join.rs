@@ -1,49 +1,49 @@
-//! Packets of one flow that follow each other, as one super-packet for the kernel: the opposite of [`segment`](super::segment). Pure. Main
-//! function: [`join`].
+//! Generic receive offload: coalesces consecutive packets of one flow into a GSO packet for the kernel. This is the
+//! inverse of segmentation. Does no I/O.
 
 use super::{
     offload::{Kind, Offload},
     packet::{TCP, Transport, UDP, V4_HEADER, V6_HEADER, be16, fold, pseudo, put16, seal_v4, sum},
 };
 
-/// Packets of one super-packet at most: what one datagram of the kernel's holds (`UDP_GRO_CNT_MAX`).
+/// Maximum segments per coalesced packet, matching the kernel's `UDP_GRO_CNT_MAX`.
 pub(super) const JOINED_MAX: usize = 64;
 
-/// Bytes of a packet at most, super or not.
+/// Maximum size of any packet, in bytes.
 const LONGEST: usize = 65_535;
 
-/// Flags of TCP in the middle of a flow, and the one that says that nothing more comes for now. Of a super-packet the last segment has it.
+/// The only TCP flags that a coalesced segment may have. In a GSO packet, PSH applies to the last segment.
 const ACK: u8 = 0x10;
 const PSH: u8 = 0x08;
 
-/// Where a packet lies in a buffer.
+/// The position of a packet in a buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Piece {
-    /// Its first byte.
+    /// The offset of its first byte.
     pub(super) at: usize,
     /// Its length in bytes.
     pub(super) length: usize,
-    /// Whether its checksum is the pseudo header's sum only.
+    /// Whether its checksum covers only the pseudo header.
     pub(super) is_partial: bool,
 }
 
 impl Piece {
-    /// Its bytes.
+    /// Returns the packet's bytes.
     pub(super) fn of<'a>(&self, buffer: &'a [u8]) -> &'a [u8] {
         &buffer[self.at..self.at + self.length]
     }
 }
 
-/// The first packets of a list, as one.
+/// The result of coalescing the first packets of a list.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Joined {
-    /// How many; of all but the first only what follows the headers counts.
+    /// The number of packets. After the first, only their payloads are used.
     pub(super) count: usize,
-    /// What the kernel is to know.
+    /// The virtio header for the kernel.
     pub(super) offload: Offload,
 }
 
-/// A packet that may have followers.
+/// A packet that can be coalesced.
 #[derive(Debug)]
 struct Flow<'a> {
     packet: &'a [u8],
@@ -88,7 +88,7 @@ impl<'a> Flow<'a> {
         self.is_tcp() && self.packet[self.transport.start + 13] & PSH != 0
     }
 
-    /// Whether both say the same but for what is different in each segment.
+    /// Returns whether the headers are equal except for the fields that vary per segment.
     fn is_like(&self, other: &Self) -> bool {
         let (one, two, start) = (self.packet, other.packet, self.transport.start);
         let same = |from: usize, to: usize| one[from..to] == two[from..to];
@@ -107,15 +107,15 @@ impl<'a> Flow<'a> {
             && (!self.is_tcp() || same(start + 18, self.head))
     }
 
-    /// Whether the checksum is right.
+    /// Returns whether the transport checksum is valid.
     fn is_sound(&self) -> bool {
         let Transport { protocol, start, .. } = self.transport;
         fold(pseudo(self.packet, protocol, self.packet.len() - start) + sum(&self.packet[start..])) == 0
     }
 }
 
-/// Joins the first of these with those that follow it; `udp` says whether the kernel takes datagrams so. The first packet's headers
-/// are changed to speak for all.
+/// Coalesces the first packet with those that follow it, and rewrites its headers to cover them all. `udp` is whether
+/// the kernel supports UDP GSO.
 pub(super) fn join(buffer: &mut [u8], pieces: &[Piece], udp: bool) -> Joined {
     let Some(first) = pieces.first() else { return Joined { count: 0, offload: Offload::default() } };
     let packet = first.of(buffer);
@@ -138,7 +138,7 @@ pub(super) fn join(buffer: &mut [u8], pieces: &[Piece], udp: bool) -> Joined {
     Joined { count, offload }
 }
 
-/// How many go together, how long that is, and whether the last one is to be handed on at once.
+/// Returns the number of packets that can be coalesced, their combined length, and whether one has the PSH flag.
 fn followers(flow: &Flow<'_>, buffer: &[u8], pieces: &[Piece]) -> (usize, usize, bool) {
     let (mut count, mut length, mut has_push) = (1, flow.packet.len(), flow.has_push());
     let mut is_open = true;
@@ -149,7 +149,7 @@ fn followers(flow: &Flow<'_>, buffer: &[u8], pieces: &[Piece]) -> (usize, usize,
         if !follows || next.payload() > flow.payload() || length + next.payload() > LONGEST {
             break;
         }
-        // The kernel takes a super-packet's checksums for right.
+        // The kernel does not verify the checksums of a GSO packet.
         if !piece.is_partial && !next.is_sound() || count == 1 && !pieces[0].is_partial && !flow.is_sound() {
             break;
         }
@@ -159,7 +159,7 @@ fn followers(flow: &Flow<'_>, buffer: &[u8], pieces: &[Piece]) -> (usize, usize,
     (count, length, has_push)
 }
 
-/// Makes a packet's headers those of one of this length.
+/// Rewrites a packet's headers for the given total length.
 fn speak_for_all(packet: &mut [u8], transport: Transport, length: usize, has_push: bool) {
     let Transport { protocol, start, checksum } = transport;
     if packet[0] >> 4 == 4 {

@@ -1,4 +1,4 @@
-//! A thread with a runtime of its own for one endless job. Main type: [`Lane`].
+//! A thread with its own runtime that runs one long-lived job.
 
 use std::{
     future::Future,
@@ -8,14 +8,14 @@ use std::{
 
 use tokio::sync::{mpsc, oneshot};
 
-/// See the module. Dropped, it ends soon.
+/// A handle to the thread. Dropping it stops the job without waiting.
 pub(super) struct Lane {
     stop: oneshot::Sender<()>,
     thread: JoinHandle<()>,
 }
 
 impl Lane {
-    /// Starts a job, which tells why it ended by itself.
+    /// Starts a job. If the job exits, its error is sent to `failed`.
     pub(super) fn start<F: Future<Output = io::Error>>(
         name: &str,
         failed: &mpsc::Sender<io::Error>,
@@ -27,7 +27,7 @@ impl Lane {
         let run = move || {
             runtime.block_on(async {
                 tokio::select! {
-                    // Full means that another one told.
+                    // The channel is full only if another thread already reported an error.
                     error = job() => drop(failed.try_send(error)),
                     _ = stopped => {}
                 }
@@ -36,10 +36,10 @@ impl Lane {
         Ok(Self { stop, thread: thread::Builder::new().name(name.into()).spawn(run)? })
     }
 
-    /// Ends it and waits until what it held is free.
+    /// Stops the job and waits until its resources are released.
     pub(super) fn end(self) {
         drop(self.stop);
-        // A panic was told of already.
+        // A panic has already been printed.
         let _ = self.thread.join();
     }
 }

@@ -1,7 +1,8 @@
-//! Whether a peer lives. Main function: [`Engine::until_silent`].
+//! Detects dead overlay peers.
 //!
-//! Each side sends a sealed pulse twice a second, which nobody answers; a pod's packet counts as one. A peer whose pulse is late is asked, many
-//! times, by something that QUIC acknowledges. So loss alone kills nobody, and a release that sends no pulses is understood.
+//! Each side sends an encrypted, unacknowledged heartbeat twice a second. A pod packet also counts as one. If a
+//! heartbeat is late, the peer is probed repeatedly with packets that QUIC acknowledges. Packet loss alone therefore
+//! does not mark a peer dead, and versions that send no heartbeats still work.
 
 use std::time::Duration;
 
@@ -10,23 +11,22 @@ use tokio::time::sleep;
 use super::{engine::Engine, peers::Slot, tunnel::Tunnel};
 use net_cluster::cipher::{Kind, OVERHEAD};
 
-/// Between two pulses.
 const PULSE_PERIOD: Duration = Duration::from_millis(500);
 
-/// Silence from which on a peer is asked.
+/// A peer is probed after this long without a packet.
 const LATE: Duration = Duration::from_millis(600);
 
-/// Between two questions.
 const ASK_PERIOD: Duration = Duration::from_millis(50);
 
-/// Fewest questions that a peer must have left open: after a pause of this machine all look silent.
+/// Minimum number of unanswered probes. After this machine was paused, all peers appear idle.
 const QUESTIONS_MIN: u32 = 12;
 
-/// Silence after which a peer is dead, beside a round trip: its endpoints are to be out of use after 2 s.
+/// A peer is dead after this long without a packet, plus one round trip. The goal is to stop using its endpoints within
+/// 2 s.
 const DEAD_AFTER: Duration = Duration::from_millis(1750);
 
 impl Engine {
-    /// Shows a peer that this node lives, until the peer does not.
+    /// Sends heartbeats to a peer, and returns when the peer is dead.
     pub(super) async fn until_silent(&self, slot: &Slot) {
         loop {
             clock::tick(PULSE_PERIOD).await;
@@ -71,8 +71,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_was_asked_and_had_time_to_answer_is_dead() {
-        // Milliseconds of silence, questions, milliseconds of a round trip.
+    fn peer_is_dead_only_after_enough_probes_and_time() {
+        // Idle time in ms, probes sent, round-trip time in ms.
         let rows = [
             ("silent, and asked", 1751, 13, 1, true),
             ("not for long yet", 1700, 22, 1, false),

@@ -1,44 +1,44 @@
-//! What the kernel says of a packet at the TUN device, before its first byte: `virtio_net_hdr` (VirtIO 1.2 §5.1.6). Pure. Main type:
-//! [`Offload`].
+//! The `virtio_net_hdr` that precedes each packet on the TUN device (VirtIO 1.2 §5.1.6). Does no I/O.
 
-/// Its length, in bytes.
+/// The header length in bytes.
 pub(super) const LENGTH: usize = 10;
 
-/// The flag of a checksum that is not complete.
+/// The flag for a partial checksum.
 const NEEDS_CHECKSUM: u8 = 1;
 
-/// Set in the type where the first segment tells of congestion (RFC 3168), which its own flags do, too.
+/// Set in the GSO type if the first segment signals congestion (RFC 3168). Its TCP flags carry the same information.
 const ECN: u8 = 0x80;
 
-/// What a packet stands for.
+/// The GSO type.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Itself.
+    /// A single packet.
     #[default]
     One = 0,
-    /// Segments of TCP over IPv4.
+    /// TCP segments over IPv4.
     TcpV4 = 1,
-    /// Segments of TCP over IPv6.
+    /// TCP segments over IPv6.
     TcpV6 = 4,
-    /// Datagrams of UDP.
+    /// UDP datagrams.
     Udp = 5,
 }
 
-/// See the module.
+/// A parsed `virtio_net_hdr`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Offload {
-    /// Whether it is one packet or many.
+    /// The GSO type.
     pub(super) kind: Kind,
-    /// Bytes of its headers, where it is many.
+    /// Length of a GSO packet's headers.
     pub(super) head: u16,
-    /// Bytes that each of many carries, but for the last.
+    /// Payload size of each segment except the last.
     pub(super) step: u16,
-    /// Where the transport's header begins, and where its checksum is, from the packet's start: only the pseudo header's sum is there yet.
+    /// Offsets of the transport header and its checksum from the start of the packet, if the checksum covers only the
+    /// pseudo header.
     pub(super) checksum: Option<(u16, u16)>,
 }
 
 impl Offload {
-    /// Splits what was read into this and the packet. Numbers are in the machine's own order.
+    /// Splits a read into header and packet. Fields are in native byte order.
     pub(super) fn split(read: &[u8]) -> Option<(Self, &[u8])> {
         let (header, packet) = read.split_first_chunk::<LENGTH>()?;
         let number = |at: usize| u16::from_ne_bytes([header[at], header[at + 1]]);
@@ -55,7 +55,7 @@ impl Offload {
         sound.then_some((Self { kind, head: number(2), step: number(4), checksum }, packet))
     }
 
-    /// As the kernel reads it.
+    /// Encodes the header for the kernel.
     pub(super) fn to_bytes(self) -> [u8; LENGTH] {
         let mut bytes = [0; LENGTH];
         bytes[1] = self.kind as u8;
@@ -75,15 +75,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_read_as_it_was_written() {
+    fn header_round_trips() {
         let many = Offload { kind: Kind::TcpV6, head: 72, step: 1342, checksum: Some((40, 56)) };
         for offload in [Offload::default(), many] {
             let read = [&offload.to_bytes()[..], &[7; 58]].concat();
             assert_eq!(Offload::split(&read), Some((offload, &[7; 58][..])));
         }
         let read = [&many.to_bytes()[..], &[7; 57]].concat();
-        assert_eq!(Offload::split(&read), None, "its checksum is outside");
+        assert_eq!(Offload::split(&read), None, "checksum offset is out of bounds");
         assert_eq!(Offload::split(&[0; 9]), None);
-        assert_eq!(Offload::split(&[0, 3, 0, 0, 0, 0, 0, 0, 0, 0]), None, "UFO was not asked for");
+        assert_eq!(Offload::split(&[0, 3, 0, 0, 0, 0, 0, 0, 0, 0]), None, "UFO is not enabled");
     }
 }

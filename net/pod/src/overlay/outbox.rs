@@ -1,7 +1,8 @@
-//! Sealed packets of one peer, to be sent together. Main type: [`Outbox`].
+//! Batches encrypted packets for one peer.
 //!
-//! What a busy pod sends are super-packets of which one is cut like the other. So the next one is read to where its segments are sealed, and copied
-//! no more on its way to the kernel; one that is different is put together again.
+//! A busy pod sends GSO packets that all have the same layout. The next one is therefore read directly into the
+//! positions where its segments will be encrypted, which avoids a copy. A packet with a different layout is
+//! reassembled.
 
 use std::{
     array,
@@ -14,35 +15,35 @@ use std::{
 use super::{offload, tunnel::Tunnel};
 use net_cluster::cipher::{HEADER, OVERHEAD};
 
-/// Bytes of the largest packet, super or not.
+/// Maximum size of any packet, in bytes.
 pub(super) const PACKET_MAX: usize = 65_535;
 
-/// Bytes of UDP's largest payload over IPv4, which is what a batch is to the kernel.
+/// Maximum UDP payload over IPv4. The kernel treats a batch as one datagram.
 const BATCH_MAX: usize = 65_507;
 
-/// Datagrams that the kernel takes apart at most (`UDP_MAX_SEGMENTS` of older ones).
+/// Maximum segments per batch (`UDP_MAX_SEGMENTS` in older kernels).
 const DATAGRAMS_MAX: usize = 64;
 
-/// Bytes that are kept: a super-packet's segments with all their headers, of any length that [`Layout::of`] allows.
+/// Buffer size. Fits all segments of a GSO packet with their headers, for any layout that [`Layout::of`] accepts.
 const ROOM: usize = 96 << 10;
 
-/// How many packets of this length, in bytes, the kernel sends at once when they are sealed.
+/// Returns how many encrypted packets of `mtu` bytes fit in one batch.
 pub(crate) fn packets_at_once(mtu: u32) -> u32 {
     let datagram = mtu as usize + OVERHEAD;
     (BATCH_MAX / datagram).clamp(1, DATAGRAMS_MAX) as u32
 }
 
-/// How a super-packet is cut, and where its segments are sealed.
+/// How a GSO packet is segmented, which determines where its segments are encrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Layout {
-    /// Bytes of the headers that all segments have.
+    /// Length of the headers that each segment repeats.
     pub(super) head: usize,
-    /// Bytes that each but the last carries.
+    /// Payload size of each segment except the last.
     pub(super) step: usize,
 }
 
 impl Layout {
-    /// Where packets cut so have room for one of any length.
+    /// Returns the layout if a packet of maximum size fits the buffer when segmented this way.
     pub(super) fn of(head: usize, step: usize) -> Option<Self> {
         let (layout, places) = (Self { head, step }, PACKET_MAX.div_ceil(step.max(1)));
         (places <= DATAGRAMS_MAX && places * layout.datagram() <= ROOM).then_some(layout)
@@ -52,27 +53,27 @@ impl Layout {
         OVERHEAD + self.head + self.step
     }
 
-    /// Where a segment's payload is in its datagram.
+    /// Returns the position of a segment's payload in its datagram.
     fn payload(self) -> Range<usize> {
         HEADER + self.head..HEADER + self.head + self.step
     }
 
-    /// Bytes of what is read before the payload.
+    /// Returns the number of bytes read before the payload.
     pub(super) fn start(self) -> usize {
         offload::LENGTH + self.head
     }
 }
 
-/// See the module. All datagrams but the last are of one length.
+/// A batch of datagrams. All except the last have the same length.
 pub(super) struct Outbox {
-    /// Whose they are.
+    /// The tunnel that the batch is for.
     pub(super) tunnel: Option<Arc<Tunnel>>,
     datagrams: Vec<u8>,
     length: usize,
     count: usize,
-    /// Length of each but the last.
+    /// Length of each datagram except the last.
     step: usize,
-    /// How the last packet was cut, if it was: the next one is likely to be so, too.
+    /// The layout of the last GSO packet, which the next one probably shares.
     layout: Option<Layout>,
 }
 
@@ -81,23 +82,22 @@ impl Outbox {
         Self { tunnel: None, datagrams: vec![0; ROOM], length: 0, count: 0, step: 0, layout: None }
     }
 
-    /// Whether nothing waits to be sent.
     pub(super) fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Whether the next packet may be read to here: nothing else must lie here then.
+    /// Returns whether the next packet may be read directly into the buffer, which must then be empty.
     pub(super) fn is_expecting(&self) -> bool {
         self.layout.is_some()
     }
 
-    /// Says how the last packet was cut.
+    /// Records the layout of the last packet.
     pub(super) fn expect(&mut self, layout: Option<Layout>) {
         self.layout = layout;
     }
 
-    /// Reads a packet, after what the kernel says of it. Tells the length of both, and how its payload was laid out if it was: what is in `read`
-    /// are headers then.
+    /// Reads a virtio header and packet. Returns their total length, and the layout if the payload was scattered into
+    /// the buffer. In that case `read` holds only the headers.
     pub(super) fn read(&mut self, mut device: &File, read: &mut [u8]) -> io::Result<(usize, Option<Layout>)> {
         let Some(layout) = self.layout else { return Ok((device.read(read)?, None)) };
         let places = PACKET_MAX.div_ceil(layout.step);
@@ -112,7 +112,7 @@ impl Outbox {
         Ok((length, (length > layout.start()).then_some(layout)))
     }
 
-    /// Puts together what was laid out.
+    /// Copies a scattered payload back into `read`.
     pub(super) fn gather(&self, layout: Layout, read: &mut [u8]) {
         let payloads = self.datagrams.chunks_exact(layout.datagram()).map(|datagram| &datagram[layout.payload()]);
         for (part, payload) in read[layout.start()..].chunks_mut(layout.step).zip(payloads) {
@@ -120,13 +120,13 @@ impl Outbox {
         }
     }
 
-    /// Whether one more of this length can be sent along.
+    /// Returns whether a datagram of this length can join the batch.
     pub(super) fn has_room(&self, length: usize) -> bool {
         let is_alike = length <= self.step && self.length == self.count * self.step;
         self.count == 0 || is_alike && self.length + length <= BATCH_MAX && self.count < DATAGRAMS_MAX
     }
 
-    /// Takes one more of this length, which is written and sealed in its place.
+    /// Appends a datagram of this length, which `write` fills and encrypts in place.
     pub(super) fn add(&mut self, length: usize, write: impl FnOnce(&mut [u8])) {
         if self.count == 0 {
             self.step = length;
@@ -135,7 +135,7 @@ impl Outbox {
         (self.length, self.count) = (self.length + length, self.count + 1);
     }
 
-    /// Takes all of them out, in batches that the kernel takes; tells the length of each datagram but the last.
+    /// Drains the datagrams in batches that the kernel accepts. Also returns the segment size.
     pub(super) fn take(&mut self) -> (impl Iterator<Item = &[u8]>, usize) {
         let length = std::mem::take(&mut self.length);
         self.count = 0;

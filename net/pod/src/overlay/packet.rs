@@ -1,8 +1,8 @@
-//! What the overlay looks at in a packet: RFC 791 and RFC 8200 headers, and the Internet checksum (RFC 1071). Pure.
+//! Parses IPv4 (RFC 791) and IPv6 (RFC 8200) headers and computes the Internet checksum (RFC 1071). Does no I/O.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Length of an IPv4 header without options, and of its fields' places.
+/// Length of an IPv4 header without options.
 pub(super) const V4_HEADER: usize = 20;
 /// Length of the IPv6 header.
 pub(super) const V6_HEADER: usize = 40;
@@ -13,7 +13,7 @@ pub(super) const UDP: u8 = 17;
 pub(super) const ICMP_V4: u8 = 1;
 pub(super) const ICMP_V6: u8 = 58;
 
-/// Source and destination of a packet; `None` where it is no whole IP packet.
+/// Returns the source and destination, or `None` if the packet is not a complete IP packet.
 pub(super) fn ends(packet: &[u8]) -> Option<(IpAddr, IpAddr)> {
     match packet.first()? >> 4 {
         4 if packet.len() >= V4_HEADER => {
@@ -30,7 +30,7 @@ pub(super) fn ends(packet: &[u8]) -> Option<(IpAddr, IpAddr)> {
     }
 }
 
-/// Destination of a packet that the kernel gave us.
+/// Returns the destination of a packet from the kernel.
 pub(super) fn destination(packet: &[u8]) -> Option<IpAddr> {
     match packet.first()? >> 4 {
         4 if packet.len() >= V4_HEADER => Some(Ipv4Addr::from(array::<4>(packet, 16)).into()),
@@ -39,7 +39,7 @@ pub(super) fn destination(packet: &[u8]) -> Option<IpAddr> {
     }
 }
 
-/// A number that all packets of a flow have in common, in both directions.
+/// Returns a flow hash that is the same in both directions.
 pub(super) fn flow(packet: &[u8]) -> u32 {
     let addresses = match packet.first().map(|first| first >> 4) {
         Some(4) => packet.get(12..20),
@@ -48,26 +48,26 @@ pub(super) fn flow(packet: &[u8]) -> u32 {
     };
     let ports = Transport::of(packet).map_or(0, |found| sum(&packet[found.start..found.start + 4]));
     let sum = addresses.map_or(0, sum) + ports;
-    // Neighbouring ports are to end up apart.
+    // Mix the bits so that adjacent ports get different hashes.
     sum.wrapping_mul(0x9e37_79b1) >> 16
 }
 
-/// Where TCP or UDP begins in a packet, and where their checksum is.
+/// The position of a packet's TCP or UDP header and checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Transport {
     /// [`TCP`] or [`UDP`].
     pub(super) protocol: u8,
-    /// Where its header begins.
+    /// Offset of the transport header.
     pub(super) start: usize,
-    /// Where the checksum is, from the packet's start.
+    /// Offset of the checksum from the start of the packet.
     pub(super) checksum: usize,
 }
 
 impl Transport {
-    /// Of a packet in one piece; `None` for any other, and where IPv6 has more headers.
+    /// Returns `None` for fragments, other protocols and IPv6 packets with extension headers.
     pub(super) fn of(packet: &[u8]) -> Option<Self> {
         let (protocol, start) = match packet.first()? >> 4 {
-            // Neither a fragment nor the first of some.
+            // The fragment offset is zero and the More Fragments flag is clear.
             4 if packet.len() >= V4_HEADER && be16(packet, 6) & 0x3fff == 0 => (packet[9], header_v4(packet)?),
             6 if packet.len() >= V6_HEADER => (packet[6], V6_HEADER),
             _ => return None,
@@ -75,7 +75,7 @@ impl Transport {
         Self::at(protocol, start).filter(|found| packet.len() >= found.checksum + 2)
     }
 
-    /// Of a protocol whose header begins there.
+    /// Locates the checksum for a transport header at `start`.
     pub(super) fn at(protocol: u8, start: usize) -> Option<Self> {
         let checksum = match protocol {
             TCP => start + 16,
@@ -86,25 +86,25 @@ impl Transport {
     }
 }
 
-/// Adds up what follows `start` and writes the checksum, in whose place the sum of the pseudo header stands.
+/// Completes a partial checksum, which holds the pseudo header sum, over the bytes from `start`.
 pub(super) fn complete(packet: &mut [u8], start: usize, checksum: usize) {
     let value = fold(sum(&packet[start..]));
-    // Zero would say that there is none (RFC 768); to others it is the same.
+    // Zero means "no checksum" in UDP (RFC 768). In other protocols 0xffff is equivalent.
     put16(packet, checksum, if value == 0 { 0xffff } else { value });
 }
 
-/// Length of an IPv4 header, if it fits the packet.
+/// Returns the IPv4 header length, if it is valid for the packet.
 pub(super) fn header_v4(packet: &[u8]) -> Option<usize> {
     let length = usize::from(packet.first()? & 0xf) * 4;
     (length >= V4_HEADER && length <= packet.len()).then_some(length)
 }
 
-/// Two bytes; the caller knows that they are there.
+/// Reads a big-endian `u16`. The caller checks the bounds.
 pub(super) fn be16(packet: &[u8], at: usize) -> u16 {
     u16::from_be_bytes([packet[at], packet[at + 1]])
 }
 
-/// Puts two bytes.
+/// Writes a big-endian `u16`.
 pub(super) fn put16(packet: &mut [u8], at: usize, value: u16) {
     packet[at..at + 2].copy_from_slice(&value.to_be_bytes());
 }
@@ -113,14 +113,14 @@ fn array<const N: usize>(packet: &[u8], at: usize) -> [u8; N] {
     std::array::from_fn(|place| packet[at + place])
 }
 
-/// The ones' complement sum of these bytes, an odd last one padded by zero.
+/// Returns the unfolded sum of 16-bit words. An odd last byte is padded with zero.
 pub(super) fn sum(bytes: &[u8]) -> u32 {
     let pairs = bytes.chunks_exact(2);
     let odd = pairs.remainder().first().map_or(0, |last| u32::from(*last) << 8);
     pairs.map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]]))).sum::<u32>() + odd
 }
 
-/// The checksum out of sums.
+/// Folds a sum into a checksum.
 pub(super) fn fold(mut sum: u32) -> u16 {
     while sum >> 16 != 0 {
         sum = (sum & 0xffff) + (sum >> 16);
@@ -135,7 +135,7 @@ pub(super) fn seal_v4(header: &mut [u8]) {
     put16(header, 10, checksum);
 }
 
-/// The sum over the pseudo header of TCP, UDP and ICMPv6 (RFC 9293 §3.1, RFC 8200 §8.1).
+/// Returns the sum of the pseudo header for TCP, UDP and ICMPv6 (RFC 9293 §3.1, RFC 8200 §8.1).
 pub(super) fn pseudo(packet: &[u8], protocol: u8, length: usize) -> u32 {
     let addresses = if packet[0] >> 4 == 4 { &packet[12..20] } else { &packet[8..40] };
     sum(addresses) + u32::from(protocol) + length as u32
@@ -146,14 +146,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_whole_packets_have_ends() {
+    fn rejects_incomplete_packets() {
         let mut v4 = vec![0x45, 0, 0, 24, 0, 0, 0, 0, 64, 17, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2, 1, 2, 3, 4];
         let both = |source: &str, to: &str| Some((source.parse().unwrap(), to.parse().unwrap()));
         assert_eq!(ends(&v4), both("10.0.0.1", "10.0.0.2"));
         assert_eq!(destination(&v4), Some("10.0.0.2".parse().unwrap()));
         (0..v4.len()).for_each(|length| assert_eq!(ends(&v4[..length]), None, "{length}"));
         v4[0] = 0x4f;
-        assert_eq!(ends(&v4), None, "its header is longer than it is");
+        assert_eq!(ends(&v4), None, "the header length exceeds the packet");
         let mut v6 = vec![0; 41];
         (v6[0], v6[5], v6[23], v6[39]) = (0x60, 1, 1, 2);
         assert_eq!(ends(&v6), both("::1", "::2"));
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn the_checksum_of_the_standard() {
+    fn checksum_matches_rfc_example() {
         // RFC 1071 §3.
         assert_eq!(sum(&[0x00, 0x01, 0xf2, 0x03, 0xf4, 0xf5, 0xf6, 0xf7]), 0x2_ddf0);
         assert_eq!(fold(0x2_ddf0), !0xddf2);

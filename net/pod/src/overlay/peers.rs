@@ -1,8 +1,9 @@
-//! The peers, their ranges, and the one tunnel that each has. Main type: [`Directory`].
+//! Tracks the overlay's peers, their pod CIDRs and the single tunnel to each.
 //!
-//! Both sides may dial. Of two connections both sides keep that of the node with the lower id, and of two by the same node the
-//! newer, since whoever dials again has lost the one before. A restarted peer is told by its instance: it has lost them all.
-//! The lower id wins only a race: a peer that dials long after the present tunnel came up has lost that one.
+//! Both sides may dial. If the dials race, both keep the connection from the node with the lower ID. Of two connections
+//! from the same node they keep the newer, because a node redials only after it lost the old one. A new instance ID
+//! shows that the peer restarted and lost all its connections. A peer that dials long after the current tunnel came up
+//! has also lost that tunnel.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,31 +25,31 @@ use super::{
 };
 use net_cluster::NodeId;
 
-/// Two dials that cross end within this time of each other: a handshake and a greeting time out sooner.
+/// Two racing dials complete within this time of each other, because the handshake and greeting time out sooner.
 const RACE_WINDOW: Duration = Duration::from_secs(4);
 
-/// Where a tunnel came from.
+/// How a tunnel was established.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Origin {
-    /// Who dialed.
+    /// The node that dialed.
     pub(super) dialed_by: NodeId,
-    /// Which process of the peer it leads to.
+    /// The instance ID of the peer's process.
     pub(super) instance: u64,
 }
 
-/// One peer as the packets see it.
+/// The state of one peer.
 #[derive(Debug)]
 pub(super) struct Slot {
     pub(super) id: NodeId,
-    /// Newest facts.
+    /// The peer's latest configuration.
     pub(super) peer: ArcSwap<OverlayPeer>,
-    /// The tunnel in use; it may have ended.
+    /// The current tunnel, which may have closed.
     pub(super) tunnel: ArcSwapOption<Tunnel>,
-    /// Where that came from, and when; held while it is replaced.
+    /// The current tunnel's origin and start time. Locked while the tunnel is replaced.
     origin: Mutex<Option<(Origin, Instant)>>,
-    /// Counts the tunnels, so that those who wait for one wake.
+    /// Incremented for each new tunnel, to wake waiting tasks.
     pub(super) adopted: watch::Sender<u64>,
-    /// When something came last that only the peer can have sent.
+    /// When the last authenticated packet arrived.
     heard: Mutex<Instant>,
 }
 
@@ -64,22 +65,22 @@ impl Slot {
         })
     }
 
-    /// The peer has just shown that it lives.
+    /// Records that an authenticated packet just arrived.
     pub(super) fn hear(&self) {
         *self.heard.lock() = Instant::now();
     }
 
-    /// How long ago it did.
+    /// Returns the time since the last authenticated packet.
     pub(super) fn silence(&self) -> Duration {
         self.heard.lock().elapsed()
     }
 
-    /// The tunnel, if it stands.
+    /// Returns the tunnel if it is open.
     pub(super) fn standing(&self) -> Option<Arc<Tunnel>> {
         self.tunnel.load_full().filter(|tunnel| tunnel.is_open())
     }
 
-    /// Takes a new tunnel into use, unless the present one is preferred. Gives back the one that is not in use, if any.
+    /// Switches to a new tunnel unless the current one is preferred. Returns the tunnel that is not used, if any.
     pub(super) fn adopt(&self, me: NodeId, origin: Origin, tunnel: Arc<Tunnel>) -> Option<Arc<Tunnel>> {
         self.hear();
         let mut present = self.origin.lock();
@@ -95,7 +96,7 @@ impl Slot {
         old
     }
 
-    /// Ends what there is.
+    /// Closes the current tunnel.
     pub(super) fn close(&self, reason: &str) {
         if let Some(tunnel) = self.tunnel.swap(None) {
             tunnel.close(code::STOPPED, reason);
@@ -103,10 +104,10 @@ impl Slot {
     }
 }
 
-/// Whether the present tunnel stays although another one came; those dialed by `preferred` are the better ones.
+/// Returns whether to keep the current tunnel when a new one arrives. Tunnels dialed by `preferred` win a race.
 ///
-/// An old tunnel never stays. If its address is dead, the peer's repeated dials would count as heartbeats and keep it in use
-/// until QUIC's idle timeout.
+/// An old tunnel is never kept. If its address is dead, the peer's repeated dials would count as heartbeats and keep it
+/// in use until QUIC's idle timeout.
 fn is_kept(preferred: NodeId, present: Origin, age: Duration, new: Origin) -> bool {
     age < RACE_WINDOW
         && present.instance == new.instance
@@ -114,28 +115,28 @@ fn is_kept(preferred: NodeId, present: Origin, age: Duration, new: Origin) -> bo
         && new.dialed_by != preferred
 }
 
-/// What packets ask for.
+/// The peer and route lookup tables for the packet path.
 #[derive(Debug)]
 pub(super) struct Directory {
-    /// This node's own ranges.
+    /// This node's pod CIDRs.
     pub(super) own: Vec<IpNet>,
-    /// Owners of all other ranges.
+    /// Maps remote pod CIDRs to peers.
     pub(super) routes: ArcSwap<Routes<Arc<Slot>>>,
-    /// By node.
+    /// The peers by node ID.
     slots: Mutex<BTreeMap<NodeId, Arc<Slot>>>,
-    /// The paths, as told to others.
+    /// The published path states.
     pub(super) paths: watch::Sender<BTreeMap<NodeId, PathState>>,
 }
 
 /// What an update changed.
 pub(super) struct Changed {
-    /// Peers that are new.
+    /// New peers.
     pub(super) added: Vec<Arc<Slot>>,
     /// Peers whose addresses changed.
     pub(super) moved: Vec<Arc<Slot>>,
-    /// Nodes that are peers no more.
+    /// Removed peers.
     pub(super) removed: Vec<NodeId>,
-    /// All ranges that peers have now.
+    /// The pod CIDRs of all current peers.
     pub(super) ranges: BTreeSet<IpNet>,
 }
 
@@ -144,12 +145,10 @@ impl Directory {
         Self { own, routes: ArcSwap::default(), slots: Mutex::default(), paths: watch::Sender::default() }
     }
 
-    /// The peer of this id.
     pub(super) fn slot(&self, id: NodeId) -> Option<Arc<Slot>> {
         self.slots.lock().get(&id).cloned()
     }
 
-    /// All peers.
     pub(super) fn slots(&self) -> Vec<Arc<Slot>> {
         self.slots.lock().values().cloned().collect()
     }
@@ -159,7 +158,7 @@ impl Directory {
         self.own.iter().any(|range| range.contains(&address))
     }
 
-    /// Takes these as all peers there are.
+    /// Replaces the peer list.
     pub(super) fn replace(&self, me: NodeId, peers: Vec<OverlayPeer>) -> Changed {
         let mut slots = self.slots.lock();
         let mut before = std::mem::take(&mut *slots);
@@ -198,7 +197,7 @@ impl Directory {
             for range in &slot.peer.load().pod_ranges {
                 let overlaps = |own: &IpNet| own.contains(range) || range.contains(own);
                 if self.own.iter().any(overlaps) || !ranges.insert(range.trunc()) {
-                    warn!(node = %slot.id, %range, "a peer's range is not routed: it is another node's");
+                    warn!(node = %slot.id, %range, "not routing a peer's pod CIDR because it belongs to another node");
                     continue;
                 }
                 routes.insert(*range, slot.clone());
@@ -207,7 +206,7 @@ impl Directory {
         (routes, ranges)
     }
 
-    /// Tells others of a path, if that is news.
+    /// Publishes a path's state if it changed.
     pub(super) fn tell(&self, id: NodeId, state: PathState) {
         self.paths.send_if_modified(|paths| match paths.get_mut(&id) {
             Some(known) if *known != state => {
@@ -236,13 +235,13 @@ mod tests {
             let present = Origin { dialed_by: present, instance: 1 };
             let new = Origin { dialed_by: new, instance: 1 };
             assert_eq!(is_kept(low, present, Duration::ZERO, new), kept, "{present:?} {new:?}");
-            assert!(!is_kept(low, present, RACE_WINDOW, new), "the peer has lost the present one");
-            assert!(!is_kept(low, present, Duration::ZERO, Origin { instance: 2, ..new }), "it was restarted");
+            assert!(!is_kept(low, present, RACE_WINDOW, new), "the peer has lost the current tunnel");
+            assert!(!is_kept(low, present, Duration::ZERO, Origin { instance: 2, ..new }), "the peer restarted");
         }
     }
 
     #[test]
-    fn a_peer_keeps_its_path_until_it_goes() {
+    fn peer_keeps_path_state_until_removed() {
         let directory = Directory::new(vec!["10.42.0.0/24".parse().unwrap()]);
         let me = NodeId(9);
         let replace = |peers: &[OverlayPeer]| {
@@ -266,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_with_other_addresses_has_moved() {
+    fn address_change_is_reported_as_moved() {
         let directory = Directory::new(Vec::new());
         let at =
             |address: &str| OverlayPeer { addresses: vec![address.parse().unwrap()], ..peer(1, 1, "10.42.1.0/24") };
@@ -276,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_takes_over_a_range_that_is_another_s() {
+    fn peer_cannot_take_over_another_nodes_cidr() {
         let directory = Directory::new(vec!["10.42.0.0/24".parse().unwrap()]);
         for range in ["10.42.0.0/24", "10.42.0.0/16", "10.42.0.7/32", "0.0.0.0/0"] {
             assert!(directory.replace(NodeId(9), vec![peer(1, 1, range)]).ranges.is_empty(), "{range}");

@@ -1,8 +1,8 @@
-//! The pods' UDP port: one socket for QUIC and for sealed packets, so that firewalls need to know of one only. Main type: [`Port`].
+//! The overlay's UDP port. QUIC and encrypted datagrams share one socket, so that firewalls need only one rule.
 //!
-//! What arrives is read in one place ([`arrivals`](super::arrivals)), which leaves QUIC's datagrams in a queue for quinn. Both kinds are told
-//! apart by QUIC's fixed bit, which peers leave as it is unless told that they need not (RFC 9287). Many packets travel as one datagram
-//! through the kernel (`UDP_SEGMENT`, `UDP_GRO`), where that works.
+//! The receive thread reads everything and queues QUIC packets for quinn. It distinguishes them by QUIC's fixed bit,
+//! which peers keep set unless greasing is negotiated (RFC 9287). Packets are batched with `UDP_SEGMENT` and `UDP_GRO`
+//! where those work.
 
 use std::{
     io::{self, ErrorKind, IoSliceMut},
@@ -31,37 +31,37 @@ use tracing::{info, warn};
 
 use net_cluster::socket::udp::{Room, Writable, awaited};
 
-/// Datagrams for QUIC that wait to be read, each as the kernel joined them. More are lost, as in a socket.
+/// Capacity of the queue for quinn, in GRO batches. Further packets are dropped, as by a full socket buffer.
 const QUEUE: usize = 512;
 
-/// The kernel takes no more for now: so long is waited, then packets are lost.
+/// How long to wait for space in the send buffer before dropping packets.
 const PATIENCE: Duration = Duration::from_millis(20);
 
-/// Where datagrams go.
+/// The addresses for sending to a peer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Way {
     /// The peer's address.
     pub(super) to: SocketAddr,
-    /// Ours, where the peer chose one: what it is behind lets no other in.
+    /// The local address that the peer sent to, if known. Its firewall or NAT accepts replies only from that address.
     pub(super) from: Option<IpAddr>,
 }
 
-/// What arrived for QUIC.
+/// A received QUIC datagram.
 type Arrived = (Vec<u8>, RecvMeta);
 
-/// See the module.
+/// The overlay's UDP socket.
 #[derive(Debug)]
 pub(super) struct Port {
     room: Arc<Room>,
     state: UdpSocketState,
-    /// Whether many packets are sent as one datagram.
+    /// Whether to send with GSO.
     joins: AtomicBool,
     queue: mpsc::Sender<Arrived>,
     arrived: Mutex<mpsc::Receiver<Arrived>>,
 }
 
 impl Port {
-    /// Over a bound socket. `joins`: whether many packets may pass the kernel as one datagram.
+    /// Wraps a bound socket. `offload` enables GSO and GRO.
     pub(super) fn new(socket: UdpSocket, joins: bool) -> io::Result<Self> {
         let state = UdpSocketState::new((&socket).into())?;
         if !joins {
@@ -71,26 +71,26 @@ impl Port {
         Ok(Self { room: Room::of(socket), state, joins: joins.into(), queue, arrived: Mutex::new(arrived) })
     }
 
-    /// Wakes whenever something arrived; to be made where it is awaited.
+    /// Returns a readiness handle. Call this on the runtime that awaits it.
     pub(super) fn readable(&self) -> io::Result<AsyncFd<UdpSocket>> {
         awaited(self.room.socket.try_clone()?, Interest::READABLE)
     }
 
-    /// Reads what is there, without waiting.
+    /// Reads available datagrams without blocking.
     pub(super) fn receive(&self, buffers: &mut [IoSliceMut<'_>], meta: &mut [RecvMeta]) -> io::Result<usize> {
         self.state.recv((&self.room.socket).into(), buffers, meta)
     }
 
-    /// Leaves a datagram to QUIC; lost where too many wait.
+    /// Queues a datagram for quinn, or drops it if the queue is full.
     pub(super) fn leave_to_quic(&self, datagram: &[u8], meta: RecvMeta) {
         let _ = self.queue.try_send((datagram.to_vec(), meta));
     }
 
-    /// Sends datagrams of `step` bytes each, the last one may be shorter, waiting a little while the kernel is busy.
+    /// Sends datagrams of `step` bytes each. The last may be shorter. Waits briefly if the send buffer is full.
     pub(super) async fn send(&self, way: Way, datagrams: &[u8], step: usize) -> io::Result<()> {
         if datagrams.len() <= step || self.joins.load(Ordering::Relaxed) && self.state.max_gso_segments() > 1 {
             match self.send_one(way, datagrams, step).await {
-                // The device cannot take them apart, and the kernel told us so only now.
+                // The device does not support GSO, which the kernel reports only on send.
                 Err(error)
                     if datagrams.len() > step && error.kind() != ErrorKind::WouldBlock && !is_too_long(&error) => {}
                 sent => return sent,
@@ -102,7 +102,7 @@ impl Port {
         Ok(())
     }
 
-    /// Sends what has to arrive in single packets.
+    /// Sends with one system call. `contents` is split into packets of `step` bytes.
     pub(super) async fn send_one(&self, way: Way, contents: &[u8], step: usize) -> io::Result<()> {
         let transmit = Transmit {
             destination: way.to,
@@ -120,27 +120,27 @@ impl Port {
         }
     }
 
-    /// Sends one without waiting, or loses it.
+    /// Sends one datagram without blocking, or drops it.
     pub(super) fn post(&self, way: Way, contents: &[u8]) {
         let transmit = Transmit { destination: way.to, ecn: None, contents, segment_size: None, src_ip: way.from };
         let _ = self.state.try_send((&self.room.socket).into(), &transmit);
     }
 
-    /// Sends single packets from now on.
+    /// Disables GSO.
     pub(super) fn send_apart(&self) {
         if self.joins.swap(false, Ordering::Relaxed) {
-            info!("packets that the network card is to take apart are lost; they are sent one by one from now on");
+            info!("the NIC drops GSO packets; sending packets individually from now on");
         }
     }
 
-    /// Has the kernel join no arriving packets from now on.
+    /// Disables GRO.
     pub(super) fn receive_apart(&self) {
         let set = setsockopt(&self.room.socket, sockopt::UdpGroSegment, &false);
-        warn!(?set, "packets that the kernel joined cannot be opened; it joins them no more");
+        warn!(?set, "cannot decrypt packets coalesced by the kernel; disabling GRO");
     }
 }
 
-/// Whether the first device on the way takes no packet so long.
+/// Returns whether a send failed because the packet exceeds the outgoing device's MTU.
 pub(super) fn is_too_long(error: &io::Error) -> bool {
     error.raw_os_error() == Some(nix::libc::EMSGSIZE)
 }

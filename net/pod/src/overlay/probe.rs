@@ -1,102 +1,105 @@
-//! How long sealed packets to a peer may be, as its answers tell while packets are sent (RFC 8899, in short). Pure. Main type: [`Probe`].
+//! Path MTU discovery for encrypted datagrams, a simplified RFC 8899 that runs while packets are being sent. Does no
+//! I/O.
 //!
-//! A path may take less from one moment to the next, and nobody tells. So the peer is asked now and then whether the longest packets still
-//! come. Without an answer, packets are short at once, and one volley of questions finds out what passes: the first answer counts. A lost answer
-//! therefore costs a round trip with short packets, and a path that got narrow stops nothing for longer than a TCP retransmission.
+//! The path MTU can shrink at any time without notice, so the current size is confirmed periodically. If a confirmation
+//! is not acknowledged, the limit drops to the minimum and a burst of probes of different sizes searches for the new
+//! one. Each acknowledgement takes effect immediately. A lost acknowledgement therefore costs one round trip with small
+//! packets, and a shrinking MTU stalls traffic no longer than a TCP retransmission.
 
 use std::time::{Duration, Instant};
 
-/// From one question to the next, while packets are sent.
+/// Interval between confirmations while packets are being sent.
 const PERIOD: Duration = Duration::from_millis(500);
 
-/// An answer that takes longer changes nothing any more but for the better.
+/// Acknowledgement timeout. A later acknowledgement can still raise the limit.
 const PATIENCE: Duration = Duration::from_millis(250);
 
-/// From one volley to the next where the path carries less than is wanted: it may have become better.
+/// Interval between searches for a larger MTU while the limit is below the target.
 const WIDEN: Duration = Duration::from_secs(30);
 
-/// Questions of a volley.
+/// Number of probes in a search burst.
 const VOLLEY: usize = 16;
 
-/// Bytes that are not worth another volley.
+/// The search stops at this resolution in bytes.
 const CLOSE: usize = 8;
 
-/// So often in a row the segments of one super-packet were lost where single packets came: the card or the driver loses them.
+/// GSO is considered broken in the NIC or driver after this many consecutive losses of GSO probes whose size passed as
+/// single packets.
 const SEGMENTS_LOST: u32 = 3;
 
-/// What to ask of the peer.
+/// The probes to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Question {
-    /// Two packets of this length, as segments of one super-packet, as most packets are sent.
+    /// Two packets of this size in one GSO batch, which is how most traffic is sent.
     Still(usize),
-    /// One packet of each length.
+    /// One packet of each size.
     Which(Vec<usize>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Quiet,
-    /// Whether the longest still come.
+    /// Waiting for confirmation of the current limit.
     Asked,
-    /// What comes, by lengths that are `step` bytes apart; after packets of the length `before` were lost.
+    /// Searching with sizes `step` bytes apart. `before` is the size whose loss started the search.
     Sought {
         before: Option<usize>,
         step: usize,
     },
 }
 
-/// See the module. Lengths are those of pods' packets, in bytes.
+/// The path MTU discovery state for one peer. Sizes are pod packet sizes in bytes.
 #[derive(Debug)]
 pub(super) struct Probe {
-    /// What every path carries.
+    /// The size that every path supports.
     shortest: usize,
     wanted: usize,
     limit: usize,
     state: State,
-    /// The longest that the peer heard of the last question.
+    /// The largest acknowledged size in the current round.
     heard: usize,
-    /// When to look again.
+    /// When to poll again.
     due: Instant,
     widen_at: Instant,
     segments_lost: u32,
 }
 
 impl Probe {
-    /// Of a path that carried packets of `limit` bytes.
+    /// Starts from a path that is known to carry `limit` bytes.
     pub(super) fn new(shortest: usize, limit: usize, wanted: usize, now: Instant) -> Self {
         let limit = limit.clamp(shortest, wanted.max(shortest));
         Self { shortest, wanted, limit, state: State::Quiet, heard: 0, due: now, widen_at: now, segments_lost: 0 }
     }
 
-    /// The longest packet that may be sent now.
+    /// Returns the current path MTU.
     pub(super) fn limit(&self) -> usize {
         self.limit
     }
 
-    /// When to [`ask`](Self::ask) again, if packets are sent then.
+    /// Returns when to call [`poll`](Self::poll) again, if packets are being sent then.
     pub(super) fn due(&self) -> Instant {
         self.due
     }
 
-    /// Whether super-packets should be sent in single packets.
+    /// Returns whether GSO should be disabled.
     pub(super) fn loses_segments(&self) -> bool {
         self.segments_lost >= SEGMENTS_LOST
     }
 
-    /// The peer heard a question of this length.
+    /// Handles the acknowledgement of a probe of this size.
     pub(super) fn heard(&mut self, length: usize) {
         self.heard = self.heard.max(length);
         self.limit = self.limit.max(length.min(self.wanted));
     }
 
-    /// The kernel said that a packet is too long for the first device.
+    /// Handles `EMSGSIZE` from the outgoing device.
     pub(super) fn refused(&mut self, now: Instant) {
         if self.limit > self.shortest {
             (self.state, self.heard, self.due) = (State::Asked, 0, now);
         }
     }
 
-    /// What to ask now, if anything.
+    /// Returns the probes to send now, if any.
     pub(super) fn ask(&mut self, now: Instant) -> Option<Question> {
         if now < self.due {
             return None;
@@ -135,7 +138,7 @@ impl Probe {
         None
     }
 
-    /// A volley from what passes for sure to this length.
+    /// Starts a search between the confirmed limit and `to`.
     fn seek(&mut self, before: Option<usize>, to: usize, now: Instant) -> Question {
         let to = to.min(self.wanted);
         if to == self.wanted {
@@ -155,7 +158,8 @@ impl Probe {
 mod tests {
     use super::*;
 
-    /// Sends packets for so many ms over a path that carries up to `width`, or loses all segments; tells the limit at the end.
+    /// Simulates `millis` ms of traffic on a path with the given MTU, which drops GSO packets unless `segments` is set.
+    /// Returns the final limit.
     fn run(probe: &mut Probe, now: &mut Instant, millis: u64, width: usize, segments: bool) -> usize {
         for _ in 0..millis {
             *now += Duration::from_millis(1);
@@ -171,19 +175,19 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_follows_what_passes() {
+    fn limit_follows_path_mtu() {
         let mut now = Instant::now();
         let mut probe = Probe::new(1172, 1414, 1414, now);
         assert_eq!(run(&mut probe, &mut now, 2_000, 9000, true), 1414);
         let narrow = run(&mut probe, &mut now, 900, 1300, true);
         assert!((1290..=1300).contains(&narrow), "{narrow}");
-        assert!(run(&mut probe, &mut now, 60_000, 1300, true) >= narrow, "it stays");
-        assert_eq!(run(&mut probe, &mut now, 31_000, 9000, true), 1414, "it became better");
+        assert!(run(&mut probe, &mut now, 60_000, 1300, true) >= narrow, "the limit is stable");
+        assert_eq!(run(&mut probe, &mut now, 31_000, 9000, true), 1414, "the path MTU grew");
         assert!(!probe.loses_segments());
     }
 
     #[test]
-    fn a_path_begins_short_and_grows_at_once() {
+    fn starts_at_minimum_and_grows_immediately() {
         let mut now = Instant::now();
         let mut probe = Probe::new(1172, 1162, 8914, now);
         assert_eq!(probe.limit(), 1172);
@@ -194,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_path_is_asked_on_with_short_packets() {
+    fn keeps_probing_dead_path_at_minimum() {
         let mut now = Instant::now();
         let mut probe = Probe::new(1172, 1414, 1414, now);
         assert_eq!(run(&mut probe, &mut now, 10_000, 0, true), 1172);
@@ -202,13 +206,13 @@ mod tests {
     }
 
     #[test]
-    fn a_card_that_loses_segments_is_found_out() {
+    fn detects_nic_that_drops_gso_packets() {
         let mut now = Instant::now();
         let mut probe = Probe::new(1172, 1414, 1414, now);
         assert_eq!(run(&mut probe, &mut now, 4_000, 9000, false), 1414);
         assert!(probe.loses_segments());
         let mut probe = Probe::new(1172, 1414, 1414, now);
         probe.refused(now);
-        assert_eq!(run(&mut probe, &mut now, 2, 1300, true), 1291, "the kernel's word counts at once");
+        assert_eq!(run(&mut probe, &mut now, 2, 1300, true), 1291, "EMSGSIZE takes effect immediately");
     }
 }

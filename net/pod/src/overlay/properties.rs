@@ -1,4 +1,5 @@
-//! Cutting and joining, against a model that makes each packet anew: any mix of families and protocols, options, flags, odd lengths.
+//! Property tests of segmentation and coalescing against a model that builds each packet from scratch. Covers IP
+//! families, protocols, options, flags and odd lengths.
 
 use proptest::{collection::vec, prelude::*};
 
@@ -10,16 +11,16 @@ use super::{
     segment::Segments,
 };
 
-/// A packet by what it says.
+/// A packet described by its fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Packet {
     v6: bool,
-    /// Hops that it may take yet, and class of service.
+    /// Hop limit and traffic class.
     hops: u8,
     class: u8,
     id: u16,
     port: u16,
-    /// None of UDP.
+    /// `None` for UDP.
     tcp: Option<Tcp>,
     payload: Vec<u8>,
 }
@@ -28,7 +29,7 @@ struct Packet {
 struct Tcp {
     sequence: u32,
     flags: u8,
-    /// Words of options.
+    /// Length of the options in 32-bit words.
     options: usize,
     window: u16,
 }
@@ -38,7 +39,7 @@ const PSH: u8 = 0x08;
 const CWR: u8 = 0x80;
 
 impl Packet {
-    /// Its bytes, with all checksums; of a `partial` one the transport's is the pseudo header's sum.
+    /// Encodes the packet with checksums. If `partial` is set, the transport checksum covers only the pseudo header.
     fn bytes(&self, partial: bool) -> Vec<u8> {
         let start = if self.v6 { V6_HEADER } else { V4_HEADER };
         let (protocol, mut transport) = match &self.tcp {
@@ -80,7 +81,7 @@ impl Packet {
         packet
     }
 
-    /// What a network card makes of it that sends `step` bytes at a time.
+    /// Segments the packet as a NIC would, with `step` payload bytes each.
     fn cut(&self, step: usize) -> Vec<Self> {
         let count = self.payload.len().div_ceil(step);
         let one = |(place, payload): (usize, &[u8])| {
@@ -132,7 +133,7 @@ fn packets(longest: usize) -> impl Strategy<Value = Packet> {
         .prop_map(|((v6, hops, class, id, port), tcp, payload)| Packet { v6, hops, class, id, port, tcp, payload })
 }
 
-/// Packets as they lie in a buffer after they were opened.
+/// Concatenates packets as they are in a buffer after decryption.
 fn lay(packets: &[Vec<u8>], partial: &[bool]) -> (Vec<u8>, Vec<Piece>) {
     let (mut buffer, mut pieces) = (Vec::new(), Vec::new());
     for (packet, is_partial) in packets.iter().zip(partial) {
@@ -146,19 +147,19 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn super_packets_are_cut_as_a_card_does_it(packet in packets(9_000), step in 1..2_000_usize) {
+    fn segmentation_matches_model(packet in packets(9_000), step in 1..2_000_usize) {
         let (bytes, offload) = (packet.bytes(true), packet.offload(step));
         let limit = bytes.len() - packet.payload.len() + step;
-        let segments = Segments::of(&offload, &bytes, limit).expect("it can be cut");
+        let segments = Segments::of(&offload, &bytes, limit).expect("can be segmented");
         let expect = packet.cut(step);
         prop_assert_eq!(segments.count(), expect.len());
         for (place, one) in expect.iter().enumerate() {
             let mut written = vec![0; segments.length(place)];
             segments.write(place, &mut written);
             prop_assert_eq!(&written, &one.bytes(true), "{}", place);
-            // The same where only headers are written, since the payload is there.
+            // The result is the same when the payload is already in place and only headers are written.
             let head = &bytes[..bytes.len() - packet.payload.len()];
-            let laid = Segments::laid(&offload, head, bytes.len(), step, limit).expect("it is as expected");
+            let laid = Segments::laid(&offload, head, bytes.len(), step, limit).expect("the layout matches");
             let mut there = vec![0; laid.length(place)];
             there[head.len()..].copy_from_slice(&one.payload);
             laid.write(place, &mut there);
@@ -169,7 +170,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_not_as_expected_is_not_taken_for_it(packet in packets(9_000), step in 1..2_000_usize, other in 28..140_usize) {
+    fn rejects_unexpected_layout(packet in packets(9_000), step in 1..2_000_usize, other in 28..140_usize) {
         let (bytes, offload) = (packet.bytes(true), packet.offload(step));
         let (head, limit) = (bytes.len() - packet.payload.len(), 4_000);
         if other != head && other < bytes.len() {
@@ -179,9 +180,9 @@ proptest! {
         prop_assert!(Segments::laid(&Offload::default(), &bytes[..head], bytes.len(), step, limit).is_none());
     }
 
-    /// Whatever comes in whatever order: the kernel gets the same packets, one after the other.
+    /// For any packets in any order, the kernel receives the same packets in the same order.
     #[test]
-    fn joining_changes_no_packet(
+    fn coalescing_preserves_packets(
         flows in vec((packets(4_000), 200..1_500_usize, any::<bool>()), 1..6),
         swapped in vec(any::<prop::sample::Index>(), 0..3),
     ) {
@@ -206,7 +207,7 @@ proptest! {
             if joined.count == 1 {
                 prop_assert_eq!(&whole, &bytes[place]);
             } else {
-                // One packet that says what all said: numbers of IPv4 and the push come from the first and from any.
+                // The coalesced packet has the IPv4 ID of the first segment, and PSH if any segment had it.
                 let (first, _) = &of[0];
                 let payload = of.iter().flat_map(|(packet, _)| packet.payload.clone()).collect();
                 let push = of.iter().filter_map(|(packet, _)| packet.tcp.as_ref()).fold(0, |push, tcp| push | tcp.flags & PSH);
@@ -222,7 +223,7 @@ proptest! {
 }
 
 #[test]
-fn a_pods_packets_have_a_layout() {
+fn typical_pod_packets_have_a_layout() {
     for mtu in [1280, 1414, 1500, 8914] {
         for head in [V4_HEADER + 20, V4_HEADER + 32, V6_HEADER + 32] {
             assert!(Layout::of(head, mtu - head).is_some(), "{mtu}");

@@ -1,4 +1,4 @@
-//! Which node has an address: the longest range that contains it. Pure. Main type: [`Routes`].
+//! Longest-prefix matching, to find the node that owns an address. Does no I/O.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -7,10 +7,10 @@ use std::{
 
 use ipnet::IpNet;
 
-/// Values by range. A look-up costs one hash per length of range that occurs, which is one or two in a cluster.
+/// Maps prefixes to values. A lookup costs one hash per distinct prefix length, and a cluster has one or two.
 #[derive(Debug)]
 pub(super) struct Routes<T> {
-    /// By length of the range; the longest are looked at first.
+    /// Keyed by prefix length. The longest is searched first.
     v4: BTreeMap<u8, HashMap<IpAddr, T>>,
     v6: BTreeMap<u8, HashMap<IpAddr, T>>,
 }
@@ -22,7 +22,7 @@ impl<T> Default for Routes<T> {
 }
 
 impl<T> Routes<T> {
-    /// Puts a range in; gives back what was there for just that.
+    /// Inserts a prefix and returns the previous value for exactly that prefix.
     pub(super) fn insert(&mut self, range: IpNet, value: T) -> Option<T> {
         let lengths = match range {
             IpNet::V4(_) => &mut self.v4,
@@ -31,7 +31,7 @@ impl<T> Routes<T> {
         lengths.entry(range.prefix_len()).or_default().insert(range.network(), value)
     }
 
-    /// What the longest range says that contains this address.
+    /// Returns the value of the longest prefix that contains `address`.
     pub(super) fn find(&self, address: IpAddr) -> Option<&T> {
         let lengths = match address {
             IpAddr::V4(_) => &self.v4,
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_range_wins() {
+    fn longest_prefix_wins() {
         let mut routes = Routes::default();
         for (range, name) in
             [("10.42.0.0/16", "all"), ("10.42.1.0/24", "one"), ("10.42.1.9/32", "host"), ("fd00::/48", "six")]

@@ -1,7 +1,7 @@
-//! The sealed way to a peer, beside the QUIC connection that it lives by. Main types: [`Sealed`], out of here, and [`Opener`], in.
+//! Encrypts ([`Sealer`]) and decrypts ([`Opener`]) the datagrams that are sent alongside a peer's QUIC connection.
 //!
-//! Each side greets with the id under which it knows the key that it opens with, see [`Offer`]. One that greets without it is of an older
-//! release, and gets QUIC datagrams.
+//! Each side's greeting includes an [`Offer`] with the ID of its decryption key. A peer that sends no offer runs an
+//! older version and receives QUIC datagrams.
 
 use std::{
     collections::HashMap,
@@ -27,38 +27,38 @@ use super::{
 };
 use net_cluster::cipher::{self, Header, Key, Kind, OVERHEAD};
 
-/// What exported secrets are for. Another layout or cipher gets another label.
+/// The TLS exporter label. A different layout or cipher must use a different label.
 const LABEL: &[u8] = b"EXPORTER-mesh-pods-1";
 
-/// What this side of a connection seals with.
+/// Derives the key that `sender` encrypts with.
 fn exported(connection: &Connection, sender: Side) -> Option<Key> {
     let context: &[u8] = if sender.is_client() { b"dialer" } else { b"listener" };
     Key::export(connection, LABEL, context)
 }
 
-/// Bytes that one key seals at most: 2^28 packets of 2^11 bytes (RFC 9001 §B.1.1), and fewer of longer ones.
+/// Maximum bytes encrypted with one key: 2^28 packets of 2^11 bytes (RFC 9001 §B.1.1), or fewer larger packets.
 const BYTES_PER_KEY: u64 = 1 << 39;
 
-/// Packets that one key seals at most, where none is longer than this.
+/// Returns how many packets of at most `longest` bytes one key may encrypt.
 pub(super) fn packets_per_key(longest: u16) -> u64 {
     BYTES_PER_KEY / u64::from(longest.max(2048)).next_power_of_two()
 }
 
-/// What a side tells of itself when it greets: the layout's number (1), the key's id (3), the longest packet it takes (2), big-endian. Zeros
-/// where it opens nothing.
+/// A peer's offer to receive encrypted datagrams: layout version (1 byte), key ID (3) and maximum packet size (2),
+/// big-endian. All zeros means no offer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Offer {
-    /// What to write into headers.
+    /// The key ID to put in headers.
     pub(super) id: u32,
-    /// In bytes.
+    /// The maximum packet size in bytes.
     pub(super) longest: u16,
 }
 
-/// The number of the one layout there is; a later one will have to be understood, too.
+/// The only layout version so far. Later versions must also support it.
 const LAYOUT: u8 = 1;
 
 impl Offer {
-    /// Its bytes in a greeting.
+    /// Encoded size in a greeting.
     pub(super) const LENGTH: usize = 6;
 
     pub(super) fn to_bytes(self) -> [u8; Self::LENGTH] {
@@ -66,35 +66,36 @@ impl Offer {
         [LAYOUT, a, b, c, d, e]
     }
 
-    /// Of what follows the instance in a greeting.
+    /// Parses the bytes that follow the instance ID in a greeting.
     pub(super) fn read(bytes: &[u8]) -> Option<Self> {
         let [layout, a, b, c, d, e] = *bytes.first_chunk()?;
         (layout >= LAYOUT).then_some(Self { id: u32::from_be_bytes([0, a, b, c]), longest: u16::from_be_bytes([d, e]) })
     }
 }
 
-/// Seals what goes to a peer.
+/// Encrypts datagrams for one peer.
 #[derive(Debug)]
 pub(super) struct Sealed {
     key: Key,
     id: u32,
     way: Mutex<Way>,
-    /// Whether the peer dialed: only then may its address change (RFC 9000 §9).
+    /// Whether the peer dialed. Only a client may change its address (RFC 9000 §9).
     may_move: bool,
     sealed: AtomicU64,
     most: u64,
-    /// Told when the connection should be replaced by a fresh one.
+    /// Notified when the key should be rotated by opening a new connection.
     worn: Arc<Notify>,
     probe: Mutex<Probe>,
-    /// The probe's word, for whoever sends.
+    /// A lock-free copy of the probe's limit, for senders.
     limit: AtomicUsize,
-    /// When the probe wants to ask, in ms since the beginning.
+    /// When the next probe is due, in milliseconds since `began`.
     due: AtomicU64,
     began: Instant,
 }
 
 impl Sealed {
-    /// To a peer that made this offer, over whose connection packets of `limit` bytes passed. `longest` is ours.
+    /// Creates a sealer from the peer's offer. `limit` is the packet size that the connection is known to carry, and
+    /// `longest` is the local MTU.
     pub(super) fn new(
         connection: &Connection,
         offer: Offer,
@@ -122,30 +123,30 @@ impl Sealed {
         })
     }
 
-    /// Where the peer is.
+    /// Returns the peer's current UDP path.
     pub(super) fn way(&self) -> Way {
         *self.way.lock()
     }
 
-    /// The peer's newest packet came this way. QUIC would follow, too, but says next to nothing beside sealed packets, and what it says is
-    /// lost where they fill the way.
+    /// Switches to the path of the peer's latest packet. QUIC would also migrate, but it sends very little here, and
+    /// its packets are lost when the path is saturated.
     fn follow(&self, way: Way) {
         if self.may_move {
             *self.way.lock() = way;
         }
     }
 
-    /// The longest packet that is sent now, in bytes.
+    /// Returns the current path MTU.
     pub(super) fn limit(&self) -> usize {
         self.limit.load(Ordering::Relaxed)
     }
 
-    /// Whether the key may seal no more; a fresh one is on its way.
+    /// Returns whether the key has reached its packet limit. Rotation has already been requested by then.
     pub(super) fn is_used_up(&self) -> bool {
         self.sealed.load(Ordering::Relaxed) + SPARE >= self.most
     }
 
-    /// Seals a datagram, see [`Key::seal`].
+    /// Encrypts a datagram. See [`Key::seal`].
     pub(super) fn seal(&self, kind: Kind, datagram: &mut [u8]) {
         let counter = self.sealed.fetch_add(1, Ordering::Relaxed) + 1;
         if counter == self.most / 2 {
@@ -154,7 +155,7 @@ impl Sealed {
         self.key.seal(Header { kind, id: self.id, counter }, datagram);
     }
 
-    /// What is to be asked of the peer now, if anything.
+    /// Returns the path MTU probes that are due, if any.
     pub(super) fn ask(&self) -> Option<Question> {
         let now = Instant::now();
         let passed = now.duration_since(self.began).as_millis() as u64;
@@ -164,7 +165,7 @@ impl Sealed {
         self.probe(|probe| probe.ask(now))
     }
 
-    /// Works on what is known of the way's width.
+    /// Runs `work` on the path MTU discovery state.
     pub(super) fn probe<T>(&self, work: impl FnOnce(&mut Probe) -> T) -> T {
         let mut probe = self.probe.lock();
         let result = work(&mut probe);
@@ -174,36 +175,36 @@ impl Sealed {
     }
 }
 
-/// Packets that may still be sealed when the key is found used up: what all threads have in hand.
+/// Packets reserved below the key's limit for those that other threads are already encrypting.
 const SPARE: u64 = 1 << 10;
 
-/// Opens what comes from a peer.
+/// Decrypts datagrams from one peer.
 #[derive(Debug)]
 pub(super) struct Opener {
-    /// Whose it is.
+    /// The peer.
     pub(super) slot: Arc<Slot>,
-    /// Whom answers go to.
+    /// The tunnel for sending acknowledgements.
     pub(super) tunnel: Weak<Tunnel>,
     key: Key,
     window: Mutex<Window>,
-    /// The counter from which on the connection should be replaced.
+    /// The counter value at which the key should be rotated.
     worn_at: u64,
     is_worn: AtomicBool,
 }
 
-/// Why a datagram counts for nothing.
+/// Why a datagram was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unopened {
-    /// It names no key that is known here: one of the process before, as a rule.
+    /// The key ID is unknown. It usually belongs to a previous process.
     Strange,
-    /// Nobody with the key sealed it.
+    /// Authentication failed.
     Forged,
-    /// It came already, or far too late.
+    /// A duplicate, or older than the replay window.
     Replayed,
 }
 
 impl Opener {
-    /// Opens a datagram in its place, see [`Key::open`].
+    /// Decrypts a datagram in place. See [`Key::open`].
     pub(super) fn open(&self, header: Header, datagram: &mut [u8]) -> Result<usize, Unopened> {
         let mut window = self.window.lock();
         if !window.is_new(header.counter) {
@@ -217,7 +218,7 @@ impl Opener {
         Ok(length)
     }
 
-    /// What was just opened came this way: the peer lives, and unless it was overtaken it tells where.
+    /// Marks the peer alive after an authenticated packet, and updates its path unless the packet was reordered.
     pub(super) fn hear(&self, header: Header, way: Way) {
         self.slot.hear();
         let tunnel = self.tunnel.upgrade().filter(|_| self.window.lock().top == header.counter);
@@ -227,12 +228,12 @@ impl Opener {
     }
 }
 
-/// All openers by the ids that peers were told.
+/// All openers, by key ID.
 #[derive(Debug, Default)]
 pub(super) struct Openers(ArcSwap<HashMap<u32, Arc<Opener>>>);
 
 impl Openers {
-    /// Opens what this peer seals from now on; tells the id. `most`: packets per key.
+    /// Registers an opener for a peer and returns its key ID. `max_packets` is the limit per key.
     pub(super) fn add(&self, slot: &Arc<Slot>, tunnel: &Arc<Tunnel>, most: u64) -> Option<u32> {
         let connection = tunnel.connection();
         let opener = Arc::new(Opener {
@@ -246,7 +247,7 @@ impl Openers {
         let mut id = rand::random::<u32>() >> (u32::BITS - cipher::ID_BITS);
         self.0.rcu(|openers| {
             let mut openers = HashMap::clone(openers);
-            // Those whose tunnel never came into use.
+            // Drop the openers of tunnels that were never used.
             openers.retain(|_, opener| opener.tunnel.strong_count() > 0);
             while openers.contains_key(&id) {
                 id = rand::random::<u32>() >> (u32::BITS - cipher::ID_BITS);
@@ -257,7 +258,7 @@ impl Openers {
         Some(id)
     }
 
-    /// Takes nothing more over a tunnel that ended.
+    /// Removes the opener of a closed tunnel.
     pub(super) fn remove(&self, tunnel: &Arc<Tunnel>) {
         self.0.rcu(|openers| {
             let mut openers = HashMap::clone(openers);
@@ -266,7 +267,6 @@ impl Openers {
         });
     }
 
-    /// The opener of this id.
     pub(super) fn get(&self, id: u32) -> Option<Arc<Opener>> {
         self.0.load().get(&id).cloned()
     }
@@ -277,16 +277,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_older_release_offers_nothing() {
+    fn older_version_sends_no_offer() {
         let offer = Offer { id: 0x12_3456, longest: 8914 };
         let [layout, rest @ ..] = offer.to_bytes();
         assert_eq!(Offer::read(&offer.to_bytes()), Some(offer));
-        assert_eq!(Offer::read(&[&[layout + 1], &rest[..]].concat()), Some(offer), "a later one speaks ours, too");
+        assert_eq!(Offer::read(&[&[layout + 1], &rest[..]].concat()), Some(offer), "a later layout version also supports ours");
         assert_eq!([Offer::read(&[0; 100]), Offer::read(&[1; 5])], [None, None]);
     }
 
     #[test]
-    fn a_key_seals_no_more_than_the_standard_says() {
+    fn packets_per_key_respects_rfc_limit() {
         assert_eq!([1280, 1414, 2048, 8914].map(packets_per_key), [1 << 28, 1 << 28, 1 << 28, 1 << 25]);
     }
 }

@@ -1,8 +1,8 @@
-//! What the device hands over, as packets that a path carries: TCP's super-packets, and packets that are too long, become segments
-//! (RFC 9293 §3.1), UDP's become datagrams. Pure. Main type: [`Segments`].
+//! Segments packets from the TUN device to fit the path MTU. TCP GSO packets and oversized TCP packets become segments
+//! (RFC 9293 §3.1), and UDP GSO packets become datagrams. Does no I/O.
 //!
-//! Each is written once, to where it is sealed. The transport's checksum stays what the kernel left: the sum of the pseudo header, which the
-//! other end's kernel completes or, most of the time, never needs.
+//! Each segment is written once, to the position where it is encrypted. The transport checksum stays partial (the
+//! pseudo header sum). The receiving kernel completes it if necessary, which is rare.
 
 use std::ops::Range;
 
@@ -11,45 +11,45 @@ use super::{
     packet::{TCP, Transport, UDP, V6_HEADER, be16, complete, fold, pseudo, put16, sum},
 };
 
-/// TCP flags that only the last of several segments keeps, and only the first.
+/// TCP flags that only the last segment keeps. `CWR` is kept only by the first.
 const FIN_AND_PSH: u8 = 0x09;
 const CWR: u8 = 0x80;
 const SYN_OR_RST_OR_URG: u8 = 0x26;
 
-/// Why a packet is not sent.
+/// Why a packet cannot be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unfit {
-    /// It is longer than the path carries, and cannot be cut.
+    /// It exceeds the path MTU and cannot be segmented.
     TooLong,
-    /// It makes no sense.
+    /// It is malformed.
     Malformed,
 }
 
-/// See the module.
+/// The segments of one packet.
 #[derive(Debug)]
 pub(super) struct Segments<'a> {
-    /// Headers that all have; of one packet that stays as it is, all of it.
+    /// The headers that each segment repeats, or the whole packet if it is not segmented.
     head: &'a [u8],
-    /// What follows them; nothing where it lies in its places already.
+    /// The payload. Empty if it is already in place.
     payload: &'a [u8],
-    /// How long that is, wherever it lies.
+    /// The payload length, even if it is already in place.
     size: usize,
-    /// Bytes of payload of each but the last; 0 for a packet that stays as it is.
+    /// Payload size of each segment except the last, or 0 if the packet is not segmented.
     step: usize,
-    /// Where the transport begins, of those that are cut.
+    /// The transport header's position, if the packet is segmented.
     transport: Option<Transport>,
-    /// Sums over what is the same in all: the network's header, and the transport's pseudo header.
+    /// Partial sums of the constant fields of the IP header and of the pseudo header.
     sums: [u32; 2],
-    /// Start of the transport and place of its checksum, where that has to be completed.
+    /// Offsets of the transport header and its checksum, if the checksum is incomplete.
     checksum: Option<(usize, usize)>,
-    /// Whether checksums are left to the receiver.
+    /// Whether the receiver completes the checksums.
     pub(super) is_partial: bool,
-    /// Whether the path's limit is why it was cut so.
+    /// Whether the segment size was reduced to fit the path MTU.
     pub(super) is_shortened: bool,
 }
 
 impl<'a> Segments<'a> {
-    /// Packets of up to `limit` bytes.
+    /// Splits a packet into segments of at most `limit` bytes.
     pub(super) fn of(offload: &Offload, packet: &'a [u8], limit: usize) -> Result<Self, Unfit> {
         match offload.kind {
             Kind::One if packet.len() <= limit => Ok(Self::one(offload, packet)),
@@ -60,8 +60,8 @@ impl<'a> Segments<'a> {
         }
     }
 
-    /// Of a super-packet of `length` bytes of which only the headers are here: the payload was read to where it is sealed, `step` bytes to a
-    /// place. None where it is another than was expected.
+    /// Describes a GSO packet of `length` bytes whose payload was already read into place, `step` bytes per segment.
+    /// Returns `None` if the packet does not have that layout.
     pub(super) fn laid(offload: &Offload, head: &'a [u8], length: usize, step: usize, limit: usize) -> Option<Self> {
         let is_many = offload.kind != Kind::One && usize::from(offload.step) == step;
         let segments = is_many.then(|| Self::many(offload.kind, offload, head, length, limit).ok()).flatten()?;
@@ -78,7 +78,7 @@ impl<'a> Segments<'a> {
     fn one(offload: &Offload, packet: &'a [u8]) -> Self {
         let checksum = offload.checksum.map(|(start, place)| (usize::from(start), usize::from(place)));
         let checksum = checksum.filter(|(start, place)| start <= place && place + 2 <= packet.len());
-        // The receiver looks for it where it usually is.
+        // The receiver looks for the checksum only at its standard offset.
         let usual = Transport::of(packet).map(|found| (found.start, found.checksum));
         let is_partial = checksum.is_some() && checksum == usual;
         Self {
@@ -94,7 +94,7 @@ impl<'a> Segments<'a> {
         }
     }
 
-    /// `packet` begins with all headers, and is `length` bytes long.
+    /// `packet` starts with all headers. `length` is the length of the whole packet.
     fn cut(transport: Transport, step: usize, packet: &'a [u8], length: usize, limit: usize) -> Result<Self, Unfit> {
         let Transport { protocol, start, checksum } = transport;
         if packet.len() < start + 20 && protocol == TCP || packet.len() < start + 8 || start < 20 {
@@ -113,34 +113,35 @@ impl<'a> Segments<'a> {
         let is_partial = Transport::of(packet) == Some(transport);
         let step = if is_shortened { limit - head.len() } else { step };
         let checksum = Some((start, checksum));
-        // Length and checksum are each segment's own, and so is the number of IPv4.
+        // Exclude the length, the checksum and the IPv4 ID, which differ per segment.
         let network = if head[0] >> 4 == 4 { sum(&head[..2]) + sum(&head[6..10]) + sum(&head[12..start]) } else { 0 };
         let sums = [network, pseudo(head, protocol, 0)];
         Ok(Self { head, payload, size, step, transport: Some(transport), sums, checksum, is_partial, is_shortened })
     }
 
-    /// How many there are.
+    /// Returns the number of segments.
     pub(super) fn count(&self) -> usize {
         if self.step == 0 { 1 } else { self.size.div_ceil(self.step) }
     }
 
-    /// How packets like these are cut: bytes of their headers, and of what each but the last carries.
+    /// Returns the header length and segment size, if the next packet is likely to share them.
     pub(super) fn layout(&self) -> Option<(usize, usize)> {
         (self.count() > 1 && !self.is_shortened).then_some((self.head.len(), self.step))
     }
 
-    /// Where this one's payload is in that of all.
+    /// Returns a segment's range within the payload.
     fn range(&self, place: usize) -> Range<usize> {
         let start = place * self.step;
         start..self.size.min(start + self.step)
     }
 
-    /// Bytes of this one.
+    /// Returns a segment's length.
     pub(super) fn length(&self, place: usize) -> usize {
         self.head.len() + self.range(place).len()
     }
 
-    /// Writes this one to where just so many bytes are free, but for a payload that lies there.
+    /// Writes a segment to `packet`, which must have exactly its length. A payload that is already in place is not
+    /// copied.
     pub(super) fn write(&self, place: usize, packet: &mut [u8]) {
         let (head, payload) = packet.split_at_mut(self.head.len());
         head.copy_from_slice(self.head);
@@ -155,7 +156,7 @@ impl<'a> Segments<'a> {
         }
     }
 
-    /// Writes what is different in each.
+    /// Writes the header fields that differ per segment.
     fn adapt(&self, place: usize, transport: Transport, packet: &mut [u8]) {
         let Transport { protocol, start, checksum } = transport;
         let (length, [network, pseudo]) = (packet.len(), self.sums);
@@ -179,7 +180,7 @@ impl<'a> Segments<'a> {
         put16(packet, checksum, !fold(pseudo + (length - start) as u32));
     }
 
-    /// All of them with their checksums, as peers want them that know of no others.
+    /// Returns all segments with complete checksums, for peers that do not accept partial ones.
     pub(super) fn complete(mut self) -> impl Iterator<Item = Vec<u8>> {
         self.is_partial = false;
         (0..self.count()).map(move |place| {

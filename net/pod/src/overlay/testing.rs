@@ -1,4 +1,4 @@
-//! Packets for tests.
+//! Builds packets for tests.
 
 use super::packet::{TCP, UDP, V4_HEADER, V6_HEADER, fold, pseudo, put16, seal_v4, sum};
 
@@ -25,7 +25,7 @@ fn filled(header: &[u8], payload: usize) -> Vec<u8> {
     header.iter().copied().chain((0..payload).map(|place| place as u8)).collect()
 }
 
-/// A TCP packet with these flags and so many bytes of payload, 100 bytes before its sequence numbers begin anew.
+/// Builds a TCP packet whose sequence number wraps after 100 bytes.
 pub(super) fn tcp(v6: bool, flags: u8, payload: usize) -> Vec<u8> {
     let mut header = [0; 20];
     header[4..8].copy_from_slice(&(u32::MAX - 99).to_be_bytes());
@@ -33,7 +33,7 @@ pub(super) fn tcp(v6: bool, flags: u8, payload: usize) -> Vec<u8> {
     packet(v6, TCP, &filled(&header, payload))
 }
 
-/// A UDP packet with so many bytes of payload.
+/// Builds a UDP packet with `payload` bytes of data.
 pub(super) fn datagram(v6: bool, payload: usize) -> Vec<u8> {
     let mut header = [0; 8];
     put16(&mut header, 4, 8 + payload as u16);

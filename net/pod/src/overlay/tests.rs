@@ -1,4 +1,4 @@
-//! Nodes with overlays in real namespaces, joined by a cable. Each test needs root.
+//! Tests overlays in real network namespaces connected by a veth pair. Requires root.
 
 mod faults;
 mod flood;
@@ -14,10 +14,10 @@ use crate::{
     testing::lab::{Machine, parse},
 };
 
-/// No event in these tests takes nearly so long, but for a loaded machine.
+/// A generous timeout, for a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A node with one pod. Nodes are numbered, and so are their addresses.
+/// A node with one pod. Its addresses are derived from its number.
 struct Node {
     number: u8,
     machine: Machine,
@@ -96,7 +96,7 @@ impl Node {
         self.overlay.take().into_iter().for_each(|overlay| self.runtime.block_on(overlay.stop()));
     }
 
-    /// Ends the overlay as its process's end would.
+    /// Stops the overlay as a process exit would.
     fn lose(&mut self) {
         let mut ended = self.overlay.take().unwrap().ended.clone();
         self.runtime.block_on(async { drop(ended.wait_for(|ended| *ended).await) });
@@ -106,7 +106,7 @@ impl Node {
         self.overlay.as_ref().unwrap()
     }
 
-    /// Waits until a path is in this state; tells how long that took.
+    /// Waits until a path has the given state and returns how long that took.
     fn await_path(&self, peer: NodeId, state: PathState) -> Duration {
         let started = Instant::now();
         let mut paths = self.overlay().paths();
@@ -127,7 +127,7 @@ fn ranges(number: u8) -> Vec<IpNet> {
     [format!("10.42.{number}.0/24"), format!("fd42:{number}::/64")].map(|range| range.parse().unwrap()).to_vec()
 }
 
-/// Two nodes on one cable, whose overlays do not run yet.
+/// Creates two linked nodes whose overlays are not started.
 fn pair(mtus: [u16; 2]) -> [Node; 2] {
     let [a, b] = [Node::new(1, mtus[0]), Node::new(2, mtus[1])];
     a.machine.connect(&b.machine, 1500, &["192.0.2.1"], &["192.0.2.2"]);
@@ -136,12 +136,12 @@ fn pair(mtus: [u16; 2]) -> [Node; 2] {
     [a, b]
 }
 
-/// Two nodes that reach each other.
+/// Creates two nodes with running, connected overlays.
 fn connected(mtus: [u16; 2]) -> [Node; 2] {
     started(pair(mtus))
 }
 
-/// Starts both, and waits until they reach each other.
+/// Starts both overlays and waits until they are connected.
 fn started([mut a, mut b]: [Node; 2]) -> [Node; 2] {
     a.start();
     b.start();
@@ -170,7 +170,7 @@ fn pods_of_two_nodes_reach_each_other() {
 }
 
 #[test]
-fn a_peer_of_the_release_before_gets_datagrams() {
+fn older_peer_receives_quic_datagrams() {
     for carriages in [[Carriage::Quic, Carriage::Joined], [Carriage::Joined, Carriage::Quic]] {
         let [mut a, mut b] = pair([1414, 1414]);
         (a.carriage, b.carriage) = (carriages[0], carriages[1]);
@@ -186,7 +186,7 @@ fn a_peer_of_the_release_before_gets_datagrams() {
 }
 
 #[test]
-fn a_node_is_seen_by_other_nodes_pods_under_its_overlay_address() {
+fn remote_pods_see_node_overlay_address() {
     let [a, b] = connected([1280, 1280]);
     for (address, expect) in b.addresses().into_iter().zip(["10.42.1.1", "fd42:1::1"]) {
         assert_eq!(a.machine.datagram(None, &b.pod, address, 1000), Some(parse(expect)));
@@ -196,12 +196,12 @@ fn a_node_is_seen_by_other_nodes_pods_under_its_overlay_address() {
 }
 
 #[test]
-fn what_the_path_does_not_carry_is_cut_or_answered() {
-    // The second takes no more than 1280 bytes, and the first does not know.
+fn oversized_packets_are_segmented_or_get_icmp_error() {
+    // The second node has an MTU of 1280, which the first does not know.
     let [a, b] = connected([1400, 1280]);
     for (own, address) in a.addresses().into_iter().zip(b.addresses()) {
         assert_eq!(a.pod.stream(&b.pod, address, 1 << 20).unwrap(), own);
-        // The first is answered, and from then on the sender's kernel knows.
+        // The first packet triggers an ICMP error, which updates the sender's path MTU.
         let _ = a.pod.datagram(None, &b.pod, address, 1340);
         assert_eq!(a.pod.datagram(None, &b.pod, address, 1340), Some(own));
     }
@@ -209,9 +209,9 @@ fn what_the_path_does_not_carry_is_cut_or_answered() {
 }
 
 #[test]
-fn a_way_that_loses_long_packets_is_found_to_be_narrow() {
+fn discovers_mtu_of_path_that_drops_large_packets() {
     let [mut a, mut b] = pair([1414, 1414]);
-    // A cable loses what its other end does not take, and tells nobody.
+    // A veth silently drops packets that exceed the other end's MTU.
     b.machine.set_mtu("up0", 1280);
     a.start();
     b.start();
@@ -225,7 +225,7 @@ fn a_way_that_loses_long_packets_is_found_to_be_narrow() {
 }
 
 #[test]
-fn a_source_that_is_not_the_senders_is_dropped() {
+fn drops_spoofed_source() {
     let [a, b] = connected([1280, 1280]);
     for (forged, address) in ["10.42.7.7", "fd42:7::7"].into_iter().zip(b.addresses()) {
         a.machine.add_address("lo", parse(forged));
@@ -238,7 +238,7 @@ fn a_source_that_is_not_the_senders_is_dropped() {
 }
 
 #[test]
-fn a_silent_peer_is_dead_within_about_2_s_and_comes_back() {
+fn unresponsive_peer_is_dead_within_2_s_and_recovers() {
     let [a, b] = connected([1280, 1280]);
     b.machine.set_link("up0", false);
     let took = a.await_path(b.id(), PathState::Dead);
@@ -253,12 +253,12 @@ fn a_silent_peer_is_dead_within_about_2_s_and_comes_back() {
 }
 
 #[test]
-fn a_restarted_end_is_found_again_before_its_path_is_dead() {
+fn restarted_peer_reconnects_before_path_is_dead() {
     let [mut a, mut b] = connected([1280, 1280]);
     for restarts_first in [true, false] {
         let (still, restarted) = if restarts_first { (&mut b, &mut a) } else { (&mut a, &mut b) };
         let (from, to) = (still.addresses()[0], restarted.addresses()[0]);
-        // As when it is killed: nobody hears a goodbye.
+        // Simulate a kill: the peer receives no close.
         restarted.machine.set_link("up0", false);
         restarted.lose();
         restarted.machine.set_link("up0", true);
@@ -273,7 +273,7 @@ fn a_restarted_end_is_found_again_before_its_path_is_dead() {
 }
 
 #[test]
-fn a_stranger_gets_no_path() {
+fn non_member_gets_no_path() {
     let [mut a, mut b] = pair([1280, 1280]);
     b.peers.send_replace(Vec::new());
     a.start();
@@ -288,9 +288,9 @@ fn a_stranger_gets_no_path() {
 }
 
 #[test]
-fn nothing_leaves_in_clear_while_the_overlay_is_away() {
+fn no_plaintext_leaves_while_overlay_is_down() {
     let [mut a, b] = connected([1280, 1280]);
-    // A default route, as machines have.
+    // Add a default route, as on a real machine.
     a.machine.route("up0", "0.0.0.0/0");
     b.machine.route("up0", "10.42.1.0/24");
     a.lose();
@@ -298,7 +298,7 @@ fn nothing_leaves_in_clear_while_the_overlay_is_away() {
 }
 
 #[test]
-fn a_second_overlay_and_a_small_mtu_are_refused_with_words() {
+fn rejects_second_overlay_and_small_mtu() {
     let [mut a, _b] = pair([1280, 1280]);
     a.start();
     let mut config = OverlayConfig {

@@ -1,16 +1,17 @@
-//! What the sender of a packet is told that a path cannot carry and that cannot be cut (RFC 1191 §4, RFC 8201 §3). Pure.
+//! Builds the ICMP error for a packet that exceeds the path MTU and cannot be segmented (RFC 1191 §4, RFC 8201 §3).
+//! Does no I/O.
 
 use super::packet::{ICMP_V4, ICMP_V6, V4_HEADER, V6_HEADER, be16, fold, header_v4, pseudo, put16, seal_v4, sum};
 
-/// How much of a packet its sender is shown: all of it, as long as the answer stays below what every IPv6 path carries
-/// (RFC 4443 §2.4), and what IPv4 hosts look at (RFC 1812 §4.3.2.3).
+/// Maximum bytes of the original packet to quote. The error must fit the minimum IPv6 MTU (RFC 4443 §2.4) or 576 bytes
+/// for IPv4 (RFC 1812 §4.3.2.3).
 const QUOTED_V6: usize = 1280 - V6_HEADER - 8;
 const QUOTED_V4: usize = 576 - V4_HEADER - 8;
 
-/// Hops that our own answers may take.
+/// The TTL of generated errors.
 const TTL: u8 = 64;
 
-/// The packet that goes back for one that is longer than the path's `limit`, in bytes; none about errors and nonsense.
+/// Returns the ICMP error for a packet larger than `limit` bytes. Returns `None` for ICMP errors and malformed packets.
 pub(super) fn too_big(packet: &[u8], limit: usize) -> Option<Vec<u8>> {
     match packet.first()? >> 4 {
         4 => too_big_v4(packet, limit),
@@ -19,11 +20,11 @@ pub(super) fn too_big(packet: &[u8], limit: usize) -> Option<Vec<u8>> {
     }
 }
 
-/// "Fragmentation needed", in the name of the destination.
+/// Builds "fragmentation needed", with the original destination as its source.
 fn too_big_v4(packet: &[u8], limit: usize) -> Option<Vec<u8>> {
     let header = header_v4(packet).filter(|_| packet.len() >= V4_HEADER)?;
     let is_first = be16(packet, 6) & 0x1fff == 0;
-    // Never about an error message, nor about a later fragment (RFC 1122 §3.2.2).
+    // Never respond to an ICMP error or a non-initial fragment (RFC 1122 §3.2.2).
     let is_error = packet[9] == ICMP_V4 && !matches!(packet.get(header), Some(0 | 8));
     if !is_first || is_error {
         return None;
@@ -45,7 +46,7 @@ fn too_big_v4(packet: &[u8], limit: usize) -> Option<Vec<u8>> {
     Some(answer)
 }
 
-/// "Packet too big", in the name of the destination.
+/// Builds "packet too big", with the original destination as its source.
 fn too_big_v6(packet: &[u8], limit: usize) -> Option<Vec<u8>> {
     // Errors have types below 128 (RFC 4443 §2.1).
     let is_error = packet.len() > V6_HEADER && packet[6] == ICMP_V6 && packet[V6_HEADER] < 128;
@@ -73,7 +74,7 @@ mod tests {
     use super::*;
     use crate::overlay::{packet::ends, testing::tcp};
 
-    /// The sum over a packet with a right checksum folds to zero.
+    /// Returns whether a packet's checksums are valid.
     fn is_sealed(packet: &[u8], protocol: u8, start: usize) -> bool {
         let over = if protocol == ICMP_V4 { 0 } else { pseudo(packet, protocol, packet.len() - start) };
         let header = packet[0] >> 4 == 6 || fold(sum(&packet[..start])) == 0;
@@ -81,17 +82,17 @@ mod tests {
     }
 
     #[test]
-    fn the_sender_is_told() {
+    fn builds_valid_icmp_errors() {
         for v6 in [false, true] {
             let packet = tcp(v6, 0x02, 1400);
             let (start, protocol) = if v6 { (V6_HEADER, ICMP_V6) } else { (V4_HEADER, ICMP_V4) };
-            let answer = too_big(&packet, 1300).expect("an answer");
+            let answer = too_big(&packet, 1300).expect("an ICMP error");
             let (source, destination) = ends(&packet).unwrap();
             assert_eq!(ends(&answer), Some((destination, source)));
             assert!(is_sealed(&answer, protocol, start));
             assert_eq!(be16(&answer, start + 6), 1300);
             assert!(answer[start + 8..] == packet[..answer.len() - start - 8] && answer.len() <= 1280);
-            assert_eq!(too_big(&answer, 100), None, "never about an error");
+            assert_eq!(too_big(&answer, 100), None, "no error in response to an error");
         }
         let mut fragment = tcp(false, 0x10, 1400);
         put16(&mut fragment, 6, 0x0010);

@@ -1,7 +1,8 @@
-//! QUIC as the pods' endpoint uses it: datagrams only, no congestion control of its own, and mostly one fixed packet size.
+//! QUIC settings for the overlay endpoint: datagrams only, no congestion control, and usually a fixed packet size.
 //!
-//! Measured against the defaults, this carries four times as much for a quarter of the CPU. What travels inside is mostly TCP, which is
-//! controlled already: a second control around it costs three quarters of the throughput as soon as packets are lost.
+//! Compared with the defaults, this measured four times the throughput at a quarter of the CPU. The inner traffic is
+//! mostly TCP, which has its own congestion control. A second layer costs three quarters of the throughput as soon as
+//! packets are lost.
 
 use std::{
     any::Any,
@@ -21,41 +22,43 @@ use net_cluster::{
     transport::{endpoint_config, enlarge},
 };
 
-/// Ends connections that nobody watches: [`liveness`](super::liveness) finds a dead peer long before. Of two ends' times the shorter counts; a
-/// release that has a shorter one keeps the connection alive by itself.
+/// Closes unmonitored connections. Heartbeats detect a dead peer much sooner. The shorter of the two ends' timeouts
+/// applies, and a version with a shorter one sends its own keep-alives.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Several fit the idle timeout, so that lost packets do not end a connection.
+/// Several keep-alives fit in the idle timeout, so packet loss does not close a connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(20);
 
-/// First guess, which times the retransmission of a lost handshake.
+/// The initial estimate, which determines when a lost handshake is retransmitted.
 const INITIAL_RTT: Duration = Duration::from_millis(50);
 
-/// Bytes under way at most, per peer: a safeguard, not a control. 5 Gbit/s over a round trip of 100 ms.
+/// Maximum bytes in flight per peer, as a safeguard only. Allows 5 Gbit/s at a round-trip time of 100 ms.
 const WINDOW: u64 = 64 << 20;
 
-/// Bytes that wait to be sent, per peer: a few super-packets. More would only be delay.
+/// Send buffer per peer, enough for a few GSO packets. More would only add latency.
 const SEND_BUFFER: usize = 1 << 20;
 
-/// Bytes that wait to be written to the TUN device, per peer.
+/// Receive buffer per peer, for packets waiting to be written to the TUN device.
 const RECEIVE_BUFFER: usize = 4 << 20;
 
-/// Datagrams that one acknowledgement covers: nobody waits for it, it only keeps the books short.
+/// Datagrams per acknowledgement. Nothing waits for acknowledgements; they only bound the sender's bookkeeping.
 const ACKNOWLEDGE_EVERY: u32 = 64;
 
-/// An acknowledgement comes after so long at the latest.
+/// Maximum acknowledgement delay.
 const ACKNOWLEDGE_AFTER: Duration = Duration::from_millis(5);
 
-/// Bytes around a packet: type (1), connection id (8), packet number (4), tag (16), and the datagram frame's type and length (9).
+/// QUIC overhead per packet in bytes: type (1), connection ID (8), packet number (4), tag (16), and the datagram
+/// frame's type and length (9).
 const OVERHEAD: u16 = 38;
 
-/// The kernel keeps so many bytes for the socket, each way: what arrives within a few ms at full speed.
+/// Kernel socket buffer size in each direction. Holds a few milliseconds of traffic at full speed.
 const SOCKET_BUFFER: usize = 8 << 20;
 
-/// The shortest UDP payload that QUIC demands of a path (RFC 9000 §14).
+/// The minimum UDP payload that QUIC requires of a path (RFC 9000 §14).
 pub(super) const SHORTEST: u16 = 1200;
 
-/// Settings of a connection whose UDP payloads are up to so many bytes long; of a `narrow` one it is found out how many.
+/// Returns the settings for UDP payloads of up to `payload` bytes. With `discover_mtu`, the connection starts at the
+/// minimum and runs path MTU discovery.
 pub(super) fn config(payload: u16, narrow: bool) -> Arc<TransportConfig> {
     let mut acknowledgements = AckFrequencyConfig::default();
     acknowledgements
@@ -83,19 +86,19 @@ pub(super) fn config(payload: u16, narrow: bool) -> Arc<TransportConfig> {
     Arc::new(config)
 }
 
-/// Settings of the endpoint; see [`crate::transport`] for what it does about restarts.
+/// Returns the endpoint settings. See [`crate::transport`] for how restarts are handled.
 pub(super) fn endpoint(identity: &Identity, mtu: u16) -> quinn::EndpointConfig {
     let mut config = endpoint_config(identity);
     config.max_udp_payload_size(outer(mtu)).expect("within QUIC's bounds: 1200 to 65527 bytes");
     config
 }
 
-/// A UDP payload that holds a packet of `mtu` bytes.
+/// Returns the UDP payload size for a packet of `mtu` bytes.
 pub(super) fn outer(mtu: u16) -> u16 {
     mtu.saturating_add(OVERHEAD).clamp(SHORTEST, 65_527)
 }
 
-/// Binds the pods' port, with room for bursts as far as the kernel allows.
+/// Binds the overlay port and enlarges its buffers as far as the kernel allows.
 pub(super) fn socket(address: SocketAddr) -> Result<UdpSocket, BindError> {
     let socket = bind(address, "--pods-listen")?;
     enlarge(&socket, SOCKET_BUFFER).map_err(|error| BindError::Io {
@@ -106,7 +109,7 @@ pub(super) fn socket(address: SocketAddr) -> Result<UdpSocket, BindError> {
     Ok(socket)
 }
 
-/// A window that never closes in practice.
+/// A congestion controller with a fixed, very large window.
 #[derive(Clone, Debug)]
 struct Uncontrolled;
 

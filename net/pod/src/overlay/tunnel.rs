@@ -1,5 +1,5 @@
-//! The way to one peer: a QUIC connection that proves both ends. Packets go [sealed](super::sealed) beside it, or
-//! as its datagrams where the peer knows nothing else. Main type: [`Tunnel`].
+//! The tunnel to one peer: a mutually authenticated QUIC connection. Packets are sent as encrypted datagrams alongside
+//! it, or as QUIC datagrams if the peer supports nothing else.
 
 use std::{
     net::SocketAddr,
@@ -17,127 +17,130 @@ use tokio::{sync::Notify, time::timeout};
 
 use super::sealed::{Offer, Sealed};
 
-/// Packets of one batch at most: a super-packet of 64 KiB and some.
+/// Maximum packets per batch, slightly more than a 64 KiB GSO packet has.
 pub(super) const BATCH: usize = 64;
 
-/// A tunnel that takes no packet for so long takes none for now: others must not wait for it.
+/// A tunnel that accepts no packet for this long is treated as stuck, so that it does not block other tunnels.
 const PATIENCE: Duration = Duration::from_millis(20);
 
-/// Each side greets the other with a packet as long as any, and takes the tunnel into use when it has been greeted. So the other one has
-/// judged it a member, and the path carries packets of this length. After this byte, which begins no IP packet, comes the sender's
-/// instance in 8 bytes, big-endian, and what it opens ([`Offer`]); the rest is zero.
+/// The first byte of a greeting, which no IP packet starts with. It is followed by the sender's instance ID (8 bytes,
+/// big-endian), its [`Offer`] and zero padding to full packet size.
+///
+/// Each side starts using a tunnel once it receives the greeting. That proves that the peer authorized it and that the
+/// path carries full-size packets.
 const GREETING: u8 = 0;
 
-/// A greeting takes a round trip; a lost one costs a new connection.
+/// A greeting takes one round trip. If it is lost, a new connection is needed.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// No greeting came.
+/// An error from exchanging greetings.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum GreetingError {
-    /// The peer hung up.
+    /// The peer closed the connection.
     #[error(transparent)]
     Closed(#[from] ConnectionError),
-    /// It could not be sent.
+    /// The greeting could not be sent.
     #[error(transparent)]
     Send(#[from] SendDatagramError),
-    /// It was lost, or is too long for the path.
-    #[error("no packet of {0} bytes passed within {GREETING_TIMEOUT:?}")]
+    /// The greeting was lost or exceeds the path MTU.
+    #[error("no greeting of {0} bytes arrived within {GREETING_TIMEOUT:?}")]
     Timeout(usize),
 }
 
-/// Why a tunnel is closed, as its peer is told. The numbers are on the wire.
+/// QUIC error codes for closed tunnels. The values are part of the wire protocol.
 pub(super) mod code {
     use quinn::VarInt;
 
-    /// The endpoint stops.
+    /// The endpoint is stopping.
     pub(in crate::overlay) const STOPPED: VarInt = VarInt::from_u32(0);
-    /// Not a member.
+    /// The peer is not a member.
     pub(in crate::overlay) const REFUSED: VarInt = VarInt::from_u32(1);
-    /// There is another one that both sides prefer.
+    /// Both sides prefer another connection.
     pub(in crate::overlay) const DUPLICATE: VarInt = VarInt::from_u32(2);
-    /// The peer's greeting did not come: its packets are too long for the way.
+    /// The peer's greeting did not arrive, so its packets probably exceed the path MTU.
     pub(in crate::overlay) const UNHEARD: VarInt = VarInt::from_u32(3);
-    /// The endpoint stops for good: nobody should wait for it.
+    /// The endpoint is stopping permanently. Peers should not wait for it.
     pub(in crate::overlay) const LEFT: VarInt = VarInt::from_u32(4);
-    /// The peer was not heard for too long.
+    /// The peer's heartbeats timed out.
     pub(in crate::overlay) const SILENT: VarInt = VarInt::from_u32(5);
 }
 
-/// What a peer says at first.
+/// The first message on a tunnel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Greeting {
-    /// Tells its processes apart.
+    /// Identifies the sender's process.
     pub(super) instance: u64,
-    /// None from an older release.
+    /// `None` from an older version.
     pub(super) offer: Option<Offer>,
 }
 
-/// See the module.
+/// An authenticated connection to a peer.
 #[derive(Debug)]
 pub(super) struct Tunnel {
     connection: Connection,
     is_stuck: AtomicBool,
-    /// Set once the peer told what it opens.
+    /// Set once the peer's offer has arrived.
     sealed: OnceLock<Sealed>,
     worn: Arc<Notify>,
 }
 
 impl Tunnel {
-    /// Over a connection whose peer is proven.
+    /// Wraps an authenticated connection.
     pub(super) fn new(connection: Connection) -> Self {
         Self { connection, is_stuck: AtomicBool::new(false), sealed: OnceLock::new(), worn: Arc::default() }
     }
 
-    /// What it lives by.
+    /// Returns the underlying QUIC connection.
     pub(super) fn connection(&self) -> &Connection {
         &self.connection
     }
 
-    /// Seals packets from now on, as the peer offered. `longest` is our longest packet, `most` how many a key seals.
+    /// Starts sending encrypted datagrams as the peer offered. `longest` is the local MTU and `max_packets` is the
+    /// limit per key.
     pub(super) fn seal(&self, offer: Offer, longest: u16, most: u64) {
         if let Some(sealed) = Sealed::new(&self.connection, offer, self.limit(), longest, self.worn.clone(), most) {
-            // Offers are made once.
+            // A peer makes only one offer.
             let _ = self.sealed.set(sealed);
         }
     }
 
-    /// The sealed way, if there is one and its key is good.
+    /// Returns the sealer, if there is one and its key is not exhausted.
     pub(super) fn sealed(&self) -> Option<&Sealed> {
         self.sealed.get().filter(|sealed| !sealed.is_used_up())
     }
 
-    /// Told once a key has sealed half of what it may.
+    /// Notified when a key has reached half of its packet limit.
     pub(super) fn worn(&self) -> &Notify {
         &self.worn
     }
 
-    /// Where the peer is.
+    /// Returns the peer's address.
     pub(super) fn address(&self) -> SocketAddr {
         self.connection.remote_address()
     }
 
-    /// Whether it stands, as far as is known.
+    /// Returns whether the connection is not known to be closed.
     pub(super) fn is_open(&self) -> bool {
         self.connection.close_reason().is_none()
     }
 
-    /// The largest packet that fits, in bytes; 0 where none does.
+    /// Returns the maximum QUIC datagram size, or 0 if datagrams are unavailable.
     pub(super) fn limit(&self) -> usize {
         self.connection.max_datagram_size().unwrap_or(0)
     }
 
-    /// Sends what is no packet, and a living peer acknowledges.
+    /// Sends an empty datagram, which a live peer acknowledges.
     pub(super) fn ask(&self) {
-        // What is not sent is not acknowledged.
+        // A send failure shows up as a missing acknowledgement.
         let _ = self.connection.send_datagram(Bytes::new());
     }
 
-    /// How often the peer has acknowledged something.
+    /// Returns the number of ACK frames received.
     pub(super) fn acknowledgements(&self) -> u64 {
         self.connection.stats().frame_rx.acks
     }
 
-    /// Greets the peer. The instance is a random number that a process has for life.
+    /// Sends the greeting. The instance ID is a random number that is fixed for the life of the process.
     pub(super) fn greet(&self, own: Greeting) -> Result<(), GreetingError> {
         let mut greeting = vec![GREETING];
         greeting.extend_from_slice(&own.instance.to_be_bytes());
@@ -146,7 +149,7 @@ impl Tunnel {
         Ok(self.connection.send_datagram(greeting.into())?)
     }
 
-    /// Waits for the peer's greeting. What comes before is dropped.
+    /// Waits for the peer's greeting and drops any earlier datagrams.
     pub(super) async fn greeted(&self) -> Result<Greeting, GreetingError> {
         let greeting = async {
             loop {
@@ -159,12 +162,12 @@ impl Tunnel {
             }
         };
         timeout(GREETING_TIMEOUT, greeting).await.unwrap_or_else(|_| {
-            self.close(code::UNHEARD, "no greeting came");
+            self.close(code::UNHEARD, "greeting timed out");
             Err(GreetingError::Timeout(self.limit()))
         })
     }
 
-    /// Sends packets in their order, waiting a little while the tunnel is full. Tells how many were not sent.
+    /// Sends packets in order, waiting briefly if the tunnel is full. Returns the number that were not sent.
     pub(super) async fn send(&self, packets: &mut Vec<Bytes>) -> usize {
         let count = packets.len();
         let length = packets.first().map_or(0, Bytes::len);
@@ -187,7 +190,7 @@ impl Tunnel {
         count - sent
     }
 
-    /// Receives packets into the batch, at least one and [`BATCH`] at most.
+    /// Receives between one and [`BATCH`] packets.
     pub(super) async fn receive(&self, batch: &mut Vec<Bytes>) -> Result<(), ConnectionError> {
         batch.push(self.connection.read_datagram().await?);
         while batch.len() < BATCH {
@@ -199,12 +202,12 @@ impl Tunnel {
         Ok(())
     }
 
-    /// Ends it and tells the peer why.
+    /// Closes the connection with a reason for the peer.
     pub(super) fn close(&self, code: VarInt, reason: &str) {
         self.connection.close(code, reason.as_bytes());
     }
 
-    /// Why it ended.
+    /// Waits for the connection to close and returns the reason.
     pub(super) async fn closed(&self) -> ConnectionError {
         self.connection.closed().await
     }

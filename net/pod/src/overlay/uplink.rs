@@ -1,4 +1,4 @@
-//! Packets from here to others: a thread reads them from a queue of the device, seals them, and sends as many at once as the kernel takes
+//! The overlay's send path. One thread per device queue reads packets, encrypts them and sends them in batches
 //! ([`Outbox`]).
 
 use std::{
@@ -27,7 +27,7 @@ use super::{
 };
 use net_cluster::cipher::{HEADER, Kind, OVERHEAD};
 
-/// Packets that are read before those who wait for this thread have their turn.
+/// Packets read before yielding to other tasks on this thread.
 const TURN: usize = 64;
 
 impl Engine {
@@ -61,7 +61,7 @@ impl Engine {
         }
     }
 
-    /// What was read, to its owner; where its payload was laid out, it stays there if that was right.
+    /// Forwards a packet. A payload that was read into place is encrypted there if it has the expected layout.
     async fn take_up(&self, outbox: &mut Outbox, read: &mut [u8], layout: Option<Layout>) {
         if let Some(layout) = layout {
             if self.seal_laid(outbox, read, layout).is_some() {
@@ -84,7 +84,7 @@ impl Engine {
         Some(())
     }
 
-    /// What was read, to its owner.
+    /// Forwards a contiguous packet to the peer that owns its destination.
     async fn forward(&self, outbox: &mut Outbox, read: &[u8]) {
         let Some((offload, packet)) = Offload::split(read) else { return Counters::add(&self.counters.malformed, 1) };
         let Some(tunnel) = destination(packet).and_then(|address| self.tunnel_to(address)) else {
@@ -115,11 +115,11 @@ impl Engine {
         self.directory.routes.load().find(address)?.tunnel.load_full()
     }
 
-    /// Tells a sender that its packet is too long.
+    /// Sends an ICMP error for an oversized packet to its sender.
     fn answer(&self, packet: &[u8], limit: usize) {
         Counters::add(&self.counters.too_long, 1);
         if let Some(Err(error)) = too_big(packet, limit).map(|answer| self.device.write_one(&answer)) {
-            debug!(%error, "a sender was not told that its packets are too long");
+            debug!(%error, "cannot send an ICMP packet-too-big error");
         }
     }
 
@@ -138,11 +138,11 @@ impl Engine {
         outbox.expect(segments.layout().and_then(|(head, step)| Layout::of(head, step)));
     }
 
-    /// Sends what has gathered, and what the path is to be asked.
+    /// Sends the pending batch and any path MTU probes that are due.
     async fn flush(&self, outbox: &mut Outbox) {
         let Some(tunnel) = outbox.tunnel.clone().filter(|_| !outbox.is_empty()) else { return };
         let (batches, step) = outbox.take();
-        // Its key was used up just now.
+        // The key was exhausted in the meantime.
         let Some(sealed) = tunnel.sealed() else { return };
         let way = sealed.way();
         let mut is_refused = false;
@@ -172,7 +172,7 @@ impl Engine {
             sealed.seal(Kind::Probe, &mut datagram);
             datagram
         };
-        // What is lost, or longer than the first device takes, is the answer.
+        // Ignore send errors. A lost or rejected probe is itself the result.
         match question {
             Question::Still(length) => {
                 let both = [question_of(length), question_of(length)].concat();
@@ -190,7 +190,7 @@ impl Engine {
     }
 }
 
-/// Writes and seals one of several segments in the place where it is sent from.
+/// Writes one segment into the outbox and encrypts it in place.
 fn seal(outbox: &mut Outbox, sealed: &Sealed, segments: &Segments<'_>, place: usize) {
     let kind = if segments.is_partial { Kind::Partial } else { Kind::Packet };
     let length = segments.length(place);

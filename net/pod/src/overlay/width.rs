@@ -1,8 +1,8 @@
-//! How long packets to a peer may be: as long as the first device on the way takes, and shorter where such were lost further on.
-//! Main type: [`Widths`].
+//! Chooses the packet size for a connection: the outgoing device's MTU, or less if large packets were lost further
+//! along the path.
 //!
-//! A wide way has one size for good: to look for a better one all the time takes a burst of losses for a black hole. A way
-//! whose long packets were lost begins with the shortest that QUIC allows, and feels its way up from there.
+//! A healthy path uses a fixed size, because continuous discovery mistakes a burst of losses for a black hole. A path
+//! that lost large packets starts at QUIC's minimum and runs path MTU discovery.
 
 use std::{
     collections::HashMap,
@@ -17,18 +17,18 @@ use quinn::TransportConfig;
 
 use super::transport;
 
-/// How long a way is taken for narrow by new connections.
+/// How long new connections use MTU discovery after large packets were lost.
 const NARROW_FOR: Duration = Duration::from_secs(600);
 
-/// Headers of IPv4 and UDP.
+/// Size of the IPv4 and UDP headers.
 const HEADERS_V4: u16 = 28;
 
-/// See the module.
+/// Tracks which peer addresses have a reduced path MTU.
 #[derive(Debug)]
 pub(super) struct Widths {
-    /// Longest packet of a pod.
+    /// The pod MTU.
     mtu: u16,
-    /// Where long packets were lost, and when.
+    /// When large packets were last lost, by address.
     narrow: Mutex<HashMap<IpAddr, Instant>>,
 }
 
@@ -37,19 +37,19 @@ impl Widths {
         Self { mtu, narrow: Mutex::default() }
     }
 
-    /// Settings of a connection that goes by one of these addresses.
+    /// Returns the transport settings for a connection to one of these addresses.
     pub(super) fn transport(&self, addresses: &[SocketAddr], narrow: bool) -> Arc<TransportConfig> {
         let first = addresses.iter().filter_map(|address| first_device(*address)).min().unwrap_or(u16::MAX);
         let narrow = narrow || addresses.iter().any(|one| self.is_narrow(one.ip()));
         transport::config(transport::outer(self.mtu).min(first), narrow)
     }
 
-    /// Whether all packets fit this limit.
+    /// Returns whether full-size pod packets fit in `limit`.
     pub(super) fn fit(&self, limit: usize) -> bool {
         usize::from(self.mtu) <= limit
     }
 
-    /// Long packets did not come through.
+    /// Records that large packets to this address were lost.
     pub(super) fn lost(&self, address: IpAddr) {
         self.narrow.lock().insert(address.to_canonical(), Instant::now());
     }
@@ -61,7 +61,8 @@ impl Widths {
     }
 }
 
-/// The longest UDP payload that the kernel knows to pass; of IPv6 it is not asked. Connecting sends nothing.
+/// Returns the largest UDP payload that the kernel's route allows, or `None` for IPv6. Connecting a UDP socket sends
+/// nothing.
 fn first_device(address: SocketAddr) -> Option<u16> {
     let address = SocketAddr::new(address.ip().to_canonical(), address.port());
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok().filter(|_| address.is_ipv4())?;
@@ -75,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_way_is_narrow_once_something_was_lost_on_it() {
+    fn loss_marks_path_mtu_as_reduced() {
         let widths = Widths::new(1280);
         let [one, other] = ["192.0.2.1", "192.0.2.2"].map(|address| address.parse().expect("an address"));
         widths.lost("::ffff:192.0.2.1".parse().expect("an address"));

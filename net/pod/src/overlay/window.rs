@@ -1,29 +1,30 @@
-//! Which packets came already: a sliding window over their counters (RFC 6479). Pure. Main type: [`Window`].
+//! Replay protection: a sliding window over packet counters (RFC 6479). Does no I/O.
 
-/// Counters that are remembered, as words of 64. Packets that were overtaken by more are lost: 8,128, what a fast link carries in some ms.
+/// Window size in 64-bit words. A packet reordered by more than 8,128 is dropped. A fast link carries that many in a
+/// few milliseconds.
 const WORDS: usize = 128;
 
-/// See the module.
+/// The replay window.
 #[derive(Debug)]
 pub(super) struct Window {
-    /// The highest counter that came.
+    /// The highest counter received.
     pub(super) top: u64,
     seen: [u64; WORDS],
 }
 
 impl Window {
-    /// Nothing came yet; counters begin at 1.
+    /// Creates an empty window. Counters start at 1.
     pub(super) fn new() -> Self {
         Self { top: 0, seen: [0; WORDS] }
     }
 
-    /// Whether a packet of this counter is new. To be asked before it is opened, which costs more.
+    /// Returns whether this counter is new. Call this before decrypting, which costs more.
     pub(super) fn is_new(&self, counter: u64) -> bool {
         let (word, bit) = place(counter);
         counter > self.top || self.top - counter < (WORDS as u64 - 1) * 64 && self.seen[word] & bit == 0
     }
 
-    /// Notes one that proved to be the peer's. Tells whether it is new.
+    /// Records the counter of an authenticated packet. Returns whether it was new.
     pub(super) fn note(&mut self, counter: u64) -> bool {
         if !self.is_new(counter) {
             return false;
@@ -48,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_counter_passes_once_and_late_ones_within_the_window() {
+    fn accepts_each_counter_once_within_window() {
         let mut window = Window::new();
         for (counter, expect) in [
             (1, true),

@@ -1,7 +1,7 @@
-//! Which address comes next. Main type: [`Pool`], one range and the place where to look on.
+//! Allocates addresses from one pod CIDR.
 //!
-//! Addresses are handed out in their order, round and round, so that one which was freed comes again as late as
-//! possible: peers, resolvers and connection tracking may still think of its former pod.
+//! Allocation is round-robin, so that a freed address is reused as late as possible. Peers, resolvers and conntrack may
+//! still associate it with its former pod.
 
 use std::{
     collections::BTreeSet,
@@ -10,20 +10,21 @@ use std::{
 
 use ipnet::IpNet;
 
-/// The node's own address is the range's second: the first names the range, or any of its routers (RFC 4291 §2.6.1).
+/// Offset of the node's own address. Offset 0 is the network address or the subnet-router anycast address (RFC 4291
+/// §2.6.1).
 const OVERLAY: u128 = 1;
 
-/// The address by which this range's node is known within the cluster: its first usable one. No pod ever gets it.
-/// `None` where the range has no room for it and one pod (IPv4: `/30`, IPv6: `/126` and longer have little or none).
+/// Returns the node's overlay address, which is the first usable address of its pod CIDR and is never given to a pod.
+/// Returns `None` if the CIDR cannot hold it and one pod, as with prefixes longer than `/30` (IPv4) or `/126` (IPv6).
 pub fn overlay_address(range: IpNet) -> Option<IpAddr> {
     (last(range) > OVERLAY).then(|| at(range, OVERLAY))
 }
 
-/// The addresses of one range.
+/// The allocator for one CIDR.
 #[derive(Debug)]
 pub(super) struct Pool {
     range: IpNet,
-    /// Offset of the address to look at first.
+    /// Offset of the next candidate.
     next: u128,
 }
 
@@ -36,22 +37,22 @@ impl Pool {
         self.range
     }
 
-    /// Goes on behind this address, if it is one of the range.
+    /// Continues allocation from this address, if it is in the CIDR.
     pub(super) fn skip_to(&mut self, address: IpAddr) {
         if self.range.contains(&address) {
             self.next = self.wrapped(offset(self.range, address));
         }
     }
 
-    /// The address to look at first.
+    /// Returns the next candidate.
     pub(super) fn next(&self) -> IpAddr {
         at(self.range, self.next)
     }
 
-    /// Takes the next address that is not in use; `None` where all are.
+    /// Allocates the next unused address, or returns `None` if there is none.
     pub(super) fn take(&mut self, used: &BTreeSet<IpAddr>) -> Option<IpAddr> {
         let size = last(self.range).saturating_sub(OVERLAY);
-        // One more than are in use is enough to find a free one.
+        // Trying one more address than are in use always finds a free one.
         let tries = size.min(used.len() as u128 + 1);
         for _ in 0..tries {
             let address = at(self.range, self.next);
@@ -68,7 +69,7 @@ impl Pool {
     }
 }
 
-/// Offset of the last address a pod may have: IPv4 ends with the broadcast address.
+/// Returns the offset of the last address that a pod may have. This excludes the IPv4 broadcast address.
 fn last(range: IpNet) -> u128 {
     match range {
         IpNet::V4(range) => u128::from(u32::from(range.broadcast()) - u32::from(range.network())).saturating_sub(1),
@@ -78,7 +79,7 @@ fn last(range: IpNet) -> u128 {
 
 fn at(range: IpNet, offset: u128) -> IpAddr {
     match range {
-        // Offsets stay below the range's size, which fits.
+        // Offsets are smaller than the CIDR's size, so they fit.
         IpNet::V4(range) => Ipv4Addr::from(u32::from(range.network()).wrapping_add(offset as u32)).into(),
         IpNet::V6(range) => Ipv6Addr::from(u128::from(range.network()).wrapping_add(offset)).into(),
     }
@@ -100,7 +101,7 @@ mod tests {
         text.parse().unwrap()
     }
 
-    /// Takes as many as asked, freeing none; addresses by their last number.
+    /// Allocates up to four addresses without freeing any, and compares them with `expect`.
     fn check(text: &str, used: &[&str], expect: &[&str]) {
         let mut used: BTreeSet<IpAddr> = used.iter().map(|address| address.parse().unwrap()).collect();
         let mut pool = Pool::new(range(text));
@@ -113,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn network_broadcast_and_overlay_address_are_never_given_out() {
+    fn skips_network_broadcast_and_overlay_addresses() {
         check("10.42.1.0/24", &[], &["10.42.1.2", "10.42.1.3", "10.42.1.4", "10.42.1.5"]);
         check("10.42.1.0/29", &["10.42.1.3"], &["10.42.1.2", "10.42.1.4", "10.42.1.5", "10.42.1.6"]);
         check("10.42.1.0/30", &[], &["10.42.1.2"]);
@@ -125,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_freed_address_comes_again_last() {
+    fn reuses_freed_address_last() {
         let mut pool = Pool::new(range("10.0.0.0/29"));
         let mut used = BTreeSet::new();
         let mut taken = Vec::new();
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn the_place_to_go_on_from_stays_within_the_range() {
+    fn next_candidate_stays_within_cidr() {
         let mut pool = Pool::new(range("10.0.0.0/29"));
         for (from, expect) in
             [("10.0.0.5", "10.0.0.5"), ("10.0.0.7", "10.0.0.2"), ("10.9.9.9", "10.0.0.2"), ("10.0.0.1", "10.0.0.2")]

@@ -1,7 +1,7 @@
-//! Who has which address, written down so that a restarted process goes on where the last one stopped. Main type: [`Ipam`].
+//! IP address management for pods, persisted so that a restarted process continues where the last one stopped.
 //!
-//! The kernel has the last word: after a start only pods that it knows are in the ipam. The file adds where to look for the
-//! next address. It lies where a reboot empties, so it is replaced whole but not forced to disk.
+//! The kernel is authoritative: after a start, only the pods that exist in the kernel are tracked. The file adds the
+//! next candidate address. It does not survive a reboot, so it is replaced atomically but not synced.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,23 +19,23 @@ use super::{PodNetworkError, addresses::Pool};
 /// Name of the file within the state directory.
 pub const FILE: &str = "pod-network.json";
 
-/// Largest file read, in bytes: 1,000 pods take 100 KiB.
+/// Maximum file size in bytes. 1,000 pods take 100 KiB.
 const FILE_LIMIT: u64 = 16 << 20;
 
-/// Version of the file's form.
+/// The file format version.
 const VERSION: u32 = 1;
 
-/// The file.
+/// The contents of the file.
 #[derive(Debug, Serialize, Deserialize, PartialEq, Eq)]
 struct Page {
     version: u32,
-    /// The address to look at first, for each range.
+    /// The next candidate address in each CIDR.
     next: Vec<IpAddr>,
     /// Addresses by pod.
     pods: BTreeMap<String, Vec<IpAddr>>,
 }
 
-/// See the module.
+/// The address allocations of this node's pods.
 #[derive(Debug)]
 pub(super) struct Ipam {
     path: PathBuf,
@@ -44,7 +44,7 @@ pub(super) struct Ipam {
 }
 
 impl Ipam {
-    /// Reads the file; without a readable one the search for addresses starts at the beginning.
+    /// Loads the file. If it is missing or unreadable, allocation starts at the beginning of each CIDR.
     pub(super) fn load(directory: &Path, ranges: &[IpNet]) -> Self {
         let path = directory.join(FILE);
         let mut pools: Vec<Pool> = ranges.iter().copied().map(Pool::new).collect();
@@ -53,12 +53,12 @@ impl Ipam {
                 page.next.iter().for_each(|next| pools.iter_mut().for_each(|pool| pool.skip_to(*next)));
             }
             Ok(None) => {}
-            Err(error) => warn!(%error, path = %path.display(), "not readable, the kernel is asked alone"),
+            Err(error) => warn!(%error, path = %path.display(), "cannot read the pod address file; using only the kernel's state"),
         }
         Self { path, pools, pods: BTreeMap::new() }
     }
 
-    /// Takes addresses of these as well from now on; those that are known stay as they are.
+    /// Adds the CIDRs that are not yet known.
     pub(super) fn add_ranges(&mut self, ranges: &[IpNet]) {
         for range in ranges {
             if self.pools.iter().all(|pool| pool.range() != range.trunc()) {
@@ -67,22 +67,21 @@ impl Ipam {
         }
     }
 
-    /// All ranges.
     pub(super) fn ranges(&self) -> Vec<IpNet> {
         self.pools.iter().map(Pool::range).collect()
     }
 
-    /// The pods by UID.
+    /// Returns the addresses by pod UID.
     pub(super) fn pods(&self) -> &BTreeMap<String, Vec<IpAddr>> {
         &self.pods
     }
 
-    /// Takes these pods as the truth.
+    /// Replaces the allocations.
     pub(super) fn set_pods(&mut self, pods: BTreeMap<String, Vec<IpAddr>>) {
         self.pods = pods;
     }
 
-    /// The addresses of a pod, one of each range; those that it has already, if any.
+    /// Returns a pod's existing addresses, or allocates one from each CIDR.
     pub(super) fn allocate(&mut self, uid: &str) -> Result<Vec<IpAddr>, PodNetworkError> {
         if let Some(addresses) = self.pods.get(uid) {
             return Ok(addresses.clone());
@@ -94,12 +93,12 @@ impl Ipam {
         Ok(addresses)
     }
 
-    /// Frees the addresses of a pod; tells whether it had any.
+    /// Frees a pod's addresses. Returns whether it had any.
     pub(super) fn free(&mut self, uid: &str) -> bool {
         self.pods.remove(uid).is_some()
     }
 
-    /// Writes the file anew.
+    /// Replaces the file.
     pub(super) fn save(&self) -> io::Result<()> {
         let next = self.pools.iter().map(Pool::next).collect();
         let page = Page { version: VERSION, next, pods: self.pods.clone() };
@@ -127,7 +126,7 @@ fn read(path: &Path) -> io::Result<Option<Page>> {
     let page: Page = serde_json::from_slice(&fs::read(path)?)?;
     match page.version {
         VERSION => Ok(Some(page)),
-        version => Err(io::Error::other(format!("its version is {version}, this is {VERSION}"))),
+        version => Err(io::Error::other(format!("unsupported version {version}, expected {VERSION}"))),
     }
 }
 
@@ -144,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_keeps_its_addresses_and_the_search_goes_on_after_a_restart() {
+    fn allocation_is_stable_and_resumes_after_restart() {
         let dir = tempfile::tempdir().unwrap();
         let mut ipam = Ipam::load(dir.path(), &ranges());
         assert_eq!(texts(ipam.allocate("a").unwrap()), ["10.42.1.2", "fd00::2"]);
@@ -157,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_have_an_address_of_a_range_that_came_before_them() {
+    fn new_pods_get_addresses_from_added_cidr() {
         let dir = tempfile::tempdir().unwrap();
         let mut ipam = Ipam::load(dir.path(), &ranges()[..1]);
         assert_eq!(texts(ipam.allocate("a").unwrap()), ["10.42.1.2"]);
@@ -168,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_range_is_named() {
+    fn error_names_exhausted_cidr() {
         let dir = tempfile::tempdir().unwrap();
         let mut ipam = Ipam::load(dir.path(), &ranges());
         for uid in ["a", "b", "c", "d", "e"] {
@@ -181,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_has_not_changed_its_form() {
+    fn file_format_is_stable() {
         let sample = r#"{"version":1,"next":["10.42.1.4","fd00::4"],"pods":{"a":["10.42.1.2","fd00::2"]}}"#;
         let page: Page = serde_json::from_str(sample).unwrap();
         assert_eq!(page.pods["a"].len(), 2);
@@ -189,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unreadable_file_is_no_obstacle() {
+    fn tolerates_unreadable_file() {
         let dir = tempfile::tempdir().unwrap();
         for text in ["", "{", r#"{"version":9,"next":[],"pods":{}}"#] {
             fs::write(dir.path().join(FILE), text).unwrap();

@@ -1,7 +1,7 @@
-//! The kernel's side of a pod's network: namespace, veth pair, addresses, routes. Each step may be done again.
+//! Configures a pod's namespace, veth pair, addresses and routes in the kernel. Every step is idempotent.
 //!
-//! A pod's next hop is `169.254.1.1` and `fe80::1`, which nobody has: both ends of the pair know each other's Ethernet address
-//! for ever, so nothing is asked for by ARP or neighbour discovery, and no proxy has to answer.
+//! A pod's next hops are `169.254.1.1` and `fe80::1`, which no interface has. Both ends of the pair have permanent
+//! neighbour entries for each other, so ARP, neighbour discovery and proxy ARP are not needed.
 
 use std::{
     fs, io,
@@ -20,41 +20,41 @@ use crate::{
 };
 use net_cluster::key::sha256;
 
-/// Names of the nodes' ends of pods' links begin so, and no others do.
+/// The name prefix of the host ends of pod veth pairs. No other link uses it.
 pub const HOST_LINK_PREFIX: &str = "pod";
 
-/// Name of a pod's own end.
+/// The name of the pod's end.
 const POD_LINK: &str = "eth0";
 
-/// All nodes' ends have this address: each pod sees only its own. Set from the start, it is left alone by udev.
+/// The MAC address of every host end. Each pod sees only its own. Setting it at creation keeps udev from changing it.
 const HOST_MAC: Mac = [0xee; 6];
 
 /// A pod's next hop.
 const GATEWAY_V4: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 1, 1));
 const GATEWAY_V6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1));
 
-/// How pods' TCP reckons with loss on its way to pods and Services. Why so: ADR 086.
+/// The TCP congestion control that pods use towards pods and Services. See ADR 086.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Congestion {
-    /// The kernel's name of a congestion control; without one it is the machine's.
+    /// The kernel's name of the algorithm, or `None` for the host's default.
     pub control: Option<String>,
-    /// The cluster's ranges.
+    /// The cluster CIDRs that it applies to.
     pub within: Vec<IpNet>,
 }
 
-/// What is to be attached.
+/// A pod to attach.
 pub(super) struct Pod<'a> {
     pub(super) uid: &'a str,
     /// Where its namespace is mounted.
     pub(super) path: &'a Path,
-    /// One that others made for it.
+    /// An existing namespace to use.
     pub(super) namespace: Option<&'a Path>,
     pub(super) addresses: &'a [IpAddr],
     pub(super) mtu: u32,
     pub(super) congestion: &'a Congestion,
 }
 
-/// Attaches a pod, or makes it whole. The calling thread changes its namespace.
+/// Attaches a pod or repairs its attachment. Changes the calling thread's namespace.
 pub(super) fn attach(pod: &Pod<'_>, node: &Namespace) -> io::Result<()> {
     let namespace = match Namespace::mounted(pod.path)? {
         Some(namespace) => namespace,
@@ -67,7 +67,7 @@ pub(super) fn attach(pod: &Pod<'_>, node: &Namespace) -> io::Result<()> {
     if inside.link(POD_LINK)?.is_none() {
         node.enter()?;
         let mut outside = Netlink::open()?;
-        // One without its peer is of an earlier pod of this UID.
+        // A host end without its peer is left over from an earlier pod with this UID.
         if let Some(stale) = outside.link(&name)? {
             outside.delete_link(stale)?;
         }
@@ -80,7 +80,7 @@ pub(super) fn attach(pod: &Pod<'_>, node: &Namespace) -> io::Result<()> {
     attach_outside(pod, &name, mac)
 }
 
-/// The pod's side: its addresses, and everything else by way of the node.
+/// Configures the pod's end with its addresses and a default route via the node.
 fn attach_inside(pod: &Pod<'_>, netlink: &mut Netlink) -> io::Result<()> {
     let link = found(netlink.link(POD_LINK)?)?;
     if pod.addresses.iter().any(IpAddr::is_ipv6) {
@@ -89,9 +89,9 @@ fn attach_inside(pod: &Pod<'_>, netlink: &mut Netlink) -> io::Result<()> {
         set("ipv6/conf/eth0/accept_dad", "0")?;
     }
     netlink.set_up(link, Some(pod.mtu))?;
-    // So that what goes to another node does so as one datagram; without it, it is two.
+    // Limit GSO packets so that each fits in one overlay batch instead of two.
     if let Err(error) = netlink.set_segments(link, packets_at_once(pod.mtu)) {
-        debug!(%error, "the kernel makes super-packets as long as it likes");
+        debug!(%error, "cannot limit the size of GSO packets");
     }
     for address in pod.addresses {
         let (gateway, all) = match address {
@@ -102,20 +102,21 @@ fn attach_inside(pod: &Pod<'_>, netlink: &mut Netlink) -> io::Result<()> {
         netlink.set_neighbour(link, gateway, HOST_MAC)?;
         netlink.set_route(&Route { target: Target::Gateway(link, gateway), ..Route::new(all) })?;
         if let Err(error) = pod.congestion.route(netlink, link, gateway) {
-            debug!(%error, "the pod has the machine's congestion control");
+            debug!(%error, "the pod uses the host's congestion control");
         }
     }
     Ok(())
 }
 
 impl Congestion {
-    /// Whether the kernel has the control; it loads one that is a module.
+    /// Checks that the kernel supports the algorithm, which also loads its module.
     pub(super) fn check(&self) -> io::Result<()> {
         let Some(control) = &self.control else { return Ok(()) };
         Socket::new(Domain::IPV4, Type::STREAM, None)?.set_tcp_congestion(control.as_bytes())
     }
 
-    /// By routes: a namespace's own setting takes only what the machine allows to everybody, and would count outside of the cluster, too.
+    /// Sets the algorithm per route. The namespace's sysctl accepts only algorithms that the host allows to all users,
+    /// and it would also apply outside the cluster.
     fn route(&self, netlink: &mut Netlink, link: u32, gateway: IpAddr) -> io::Result<()> {
         let is_due = |range: &&IpNet| self.control.is_some() && range.addr().is_ipv4() == gateway.is_ipv4();
         self.within.iter().filter(is_due).try_for_each(|range| {
@@ -125,11 +126,11 @@ impl Congestion {
     }
 }
 
-/// The node's side: a route to each address, and none from any other.
+/// Configures the host end with a route to each pod address and reverse path filtering.
 fn attach_outside(pod: &Pod<'_>, name: &str, mac: Mac) -> io::Result<()> {
     let mut netlink = Netlink::open()?;
     let link = found(netlink.link(name)?)?;
-    // A pod that sends from an address which is not its own is not heard.
+    // Drop packets with a spoofed source address.
     set(&format!("ipv4/conf/{name}/rp_filter"), "1")?;
     if pod.addresses.iter().any(IpAddr::is_ipv6) {
         let_speak_ipv6(name)?;
@@ -142,21 +143,21 @@ fn attach_outside(pod: &Pod<'_>, name: &str, mac: Mac) -> io::Result<()> {
     Ok(())
 }
 
-/// Has a pod's link take packets from and to loopback addresses of the node: one of the pod's ports is there. The table of Services
-/// keeps out those that others send there.
+/// Sets `route_localnet` on a pod's link, for a host port on the node's loopback address. The Services table drops
+/// loopback packets from other sources.
 ///
 /// # Errors
-/// What the kernel says; `NotFound` where the pod is gone.
+/// Fails on an I/O error, or with `NotFound` if the pod is gone.
 pub fn admit_loopback(uid: &str) -> io::Result<()> {
     set(&format!("ipv4/conf/{}/route_localnet", host_link(uid)), "1")
 }
 
-/// Detaches a pod; one that is not attached is as good. The calling thread changes its namespace.
+/// Detaches a pod. Succeeds if it is not attached.
 pub(super) fn detach(uid: &str, path: &Path, node: &Namespace) -> io::Result<()> {
     netns::apart(|| {
         node.enter()?;
         let mut netlink = Netlink::open()?;
-        // With the link go its peer and the routes.
+        // Deleting the link also removes its peer and its routes.
         match netlink.link(&host_link(uid))? {
             Some(link) => netlink.delete_link(link),
             None => Ok(()),
@@ -165,7 +166,7 @@ pub(super) fn detach(uid: &str, path: &Path, node: &Namespace) -> io::Result<()>
     netns::remove(path)
 }
 
-/// The addresses that a pod has.
+/// Returns the addresses configured in a pod's namespace.
 pub(super) fn addresses(pod: &Namespace) -> io::Result<Vec<IpAddr>> {
     netns::apart(|| {
         pod.enter()?;
@@ -177,7 +178,7 @@ pub(super) fn addresses(pod: &Namespace) -> io::Result<Vec<IpAddr>> {
     })
 }
 
-/// Lets the calling thread's namespace forward packets, and answers for addresses that no pod has.
+/// Enables forwarding in the calling thread's namespace, and adds unreachable routes for unallocated pod addresses.
 pub(super) fn prepare_node(ranges: &[IpNet]) -> io::Result<()> {
     let mut netlink = Netlink::open()?;
     if ranges.iter().any(|range| matches!(range, IpNet::V4(_))) {
@@ -190,15 +191,15 @@ pub(super) fn prepare_node(ranges: &[IpNet]) -> io::Result<()> {
     ranges.iter().try_for_each(|range| netlink.set_route(&Route::new(*range)))
 }
 
-/// Takes back the routes of [`prepare_node`]; forwarding stays, others may rely on it by now.
+/// Removes the routes of [`prepare_node`]. Forwarding stays enabled because other software may now rely on it.
 pub(super) fn release_node(ranges: &[IpNet], node: &Namespace) -> io::Result<()> {
     node.enter()?;
     let mut netlink = Netlink::open()?;
     ranges.iter().try_for_each(|range| netlink.delete_route(*range))
 }
 
-/// A machine that forwards stops listening to routers, and would lose its own default route (`accept_ra`: 1 is "unless it
-/// forwards", 2 is "always").
+/// Changes `accept_ra` from 1 to 2. With 1, a host that forwards ignores router advertisements and loses its default
+/// route.
 fn keep_router_advertisements() -> io::Result<()> {
     for link in fs::read_dir("/proc/sys/net/ipv6/conf")? {
         let path = link?.path().join("accept_ra");
@@ -209,17 +210,17 @@ fn keep_router_advertisements() -> io::Result<()> {
     Ok(())
 }
 
-/// Whether this machine's kernel knows the family of an address: some are told to do without IPv6 when they start.
+/// Returns whether the kernel supports the address's IP family. IPv6 can be disabled at boot.
 pub fn is_spoken(address: IpAddr) -> bool {
     address.is_ipv4() || Path::new("/proc/sys/net/ipv6").exists()
 }
 
-/// Lets a link of ours have IPv6 addresses and routes, also where new links are not to: many machines are set up so.
+/// Enables IPv6 on a link. Many hosts disable it by default for new links.
 pub(crate) fn let_speak_ipv6(link: &str) -> io::Result<()> {
     set(&format!("ipv6/conf/{link}/disable_ipv6"), "0")
 }
 
-/// Sets a network parameter of the calling thread's namespace.
+/// Sets a network sysctl in the calling thread's namespace.
 fn set(parameter: &str, value: &str) -> io::Result<()> {
     let path = Path::new("/proc/sys/net").join(parameter);
     let explained = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
@@ -230,16 +231,16 @@ fn set(parameter: &str, value: &str) -> io::Result<()> {
 }
 
 fn found(link: Option<u32>) -> io::Result<u32> {
-    link.ok_or_else(|| io::Error::other("the pod's link was removed by somebody else"))
+    link.ok_or_else(|| io::Error::other("the pod's link was removed by another process"))
 }
 
-/// Name of the node's end: the prefix and 12 digits of the UID's hash, which fit a link's 15.
+/// Returns the host end's name: the prefix and 12 hex digits of the UID's hash, which fits the 15-character limit.
 fn host_link(uid: &str) -> String {
     let digits: String = sha256(&[uid.as_bytes()])[..6].iter().map(|byte| format!("{byte:02x}")).collect();
     format!("{HOST_LINK_PREFIX}{digits}")
 }
 
-/// The pod's Ethernet address: locally administered, of one machine.
+/// Returns the pod's MAC address, which is locally administered and unicast.
 fn pod_mac(uid: &str) -> Mac {
     let hash = sha256(&[b"mac", uid.as_bytes()]);
     [0x02, hash[0], hash[1], hash[2], hash[3], hash[4]]

@@ -1,17 +1,17 @@
-//! How long a pod's packets may be. Main function: [`packet_size`].
+//! Computes the pod MTU.
 
 use std::{fs, net::IpAddr, ops::RangeInclusive};
 
-/// What IPv6, UDP and QUIC put around a pod's packet on its way to another node, in bytes.
+/// Overlay overhead of IPv6, UDP and QUIC, in bytes.
 const AROUND: u16 = 40 + 8 + 38;
 
-/// AES works on so many bytes at a time; a rest costs as much as several.
+/// The AES block size. A partial block costs as much as several full ones.
 const BLOCK: u16 = 16;
 
-/// From what every IPv6 link carries to what fits jumbo frames.
+/// From the minimum IPv6 MTU to the largest that fits a jumbo frame.
 const SIZES: RangeInclusive<u16> = 1280..=(9000 - AROUND) / BLOCK * BLOCK;
 
-/// As long as the network device takes that has the node's addresses, in bytes. A way that takes less is found by the tunnel.
+/// Returns the pod MTU for the device that has the node's addresses. The overlay discovers smaller path MTUs itself.
 #[must_use]
 pub fn packet_size(addresses: &[IpAddr]) -> u16 {
     let links = nix::ifaddrs::getifaddrs().into_iter().flatten();
@@ -26,7 +26,7 @@ pub fn packet_size(addresses: &[IpAddr]) -> u16 {
     device.map_or(*SIZES.start(), within)
 }
 
-/// What fits a device.
+/// Returns the pod MTU for a device MTU.
 fn within(device: u32) -> u16 {
     let fits = u16::try_from(device).unwrap_or(u16::MAX).saturating_sub(AROUND);
     (fits / BLOCK * BLOCK).clamp(*SIZES.start(), *SIZES.end())
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pods_packets_fit_the_device_they_leave_by() {
+    fn pod_mtu_fits_device() {
         assert_eq!([1280, 1500, 9000, 65_536].map(within), [1280, 1408, 8912, 8912]);
         assert_eq!(packet_size(&["127.0.0.1".parse().expect("an address")]), 8912);
         assert_eq!(packet_size(&["192.0.2.77".parse().expect("an address")]), 1280, "nobody's");

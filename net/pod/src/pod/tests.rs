@@ -1,4 +1,4 @@
-//! Pods' networks in real namespaces. Each test plays a node in a namespace of its own, and needs root.
+//! Tests pod networking in real namespaces. Each test simulates a node in its own namespace. Requires root.
 
 use std::{
     fs,
@@ -45,7 +45,7 @@ impl Node {
         (Machine::mounted(&attachment.netns), attachment.addresses)
     }
 
-    /// As a new process finds things.
+    /// Reopens the network as a restarted process would.
     fn reopen(&mut self) {
         self.network = self.machine.run(|| PodNetwork::open(self.config.clone()).unwrap());
     }
@@ -72,7 +72,7 @@ fn pods_reach_each_other_their_node_and_themselves() {
         assert_eq!(a.stream(&b, address, 1 << 20).unwrap(), *own);
         assert_eq!(a.datagram(None, &a, *own, 1000), Some(*own), "itself");
     }
-    // The node needs an address to be heard at; a real one has several.
+    // The node needs an address to listen on. A real node has several.
     for (own, address) in a_addresses.iter().zip([parse("192.0.2.1"), parse("2001:db8::1")]) {
         node.machine.add_address("lo", address);
         assert_eq!(a.stream(&node.machine, address, 1000).unwrap(), *own);
@@ -80,7 +80,7 @@ fn pods_reach_each_other_their_node_and_themselves() {
     }
 }
 
-/// The congestion control of both ends of a connection.
+/// Returns the congestion control of both ends of a connection.
 fn controls(from: &Machine, to: &Machine, address: IpAddr) -> [String; 2] {
     let listener = to.run(|| TcpListener::bind((address, 0)).unwrap());
     let client = from.run(|| TcpStream::connect(listener.local_addr().unwrap()).unwrap());
@@ -91,17 +91,17 @@ fn controls(from: &Machine, to: &Machine, address: IpAddr) -> [String; 2] {
 }
 
 #[test]
-fn tcp_has_the_clusters_congestion_control_within_it_alone() {
+fn congestion_control_applies_only_inside_cluster() {
     let node = Node::start(&["10.42.1.0/24", "fd42:1::/64"]);
     let within: Vec<IpNet> = ["10.42.0.0/16", "fd42::/16"].map(|range| range.parse().unwrap()).into();
     let own = fs::read_to_string("/proc/sys/net/ipv4/tcp_congestion_control").unwrap().trim().to_owned();
     let outside = parse("192.0.2.1");
     node.machine.add_address("lo", outside);
-    // Every kernel has reno, and hardly one uses it.
+    // Every kernel has reno, and almost none uses it by default.
     for (row, (control, expect)) in [(Some("reno"), "reno"), (Some("unknown"), &own), (None, &own)].iter().enumerate() {
         let congestion = Congestion { control: control.map(str::to_owned), within: within.clone() };
         let refused = [(); 2].map(|()| node.network.set_congestion(&congestion).is_err());
-        assert_eq!(refused, [*control == Some("unknown"), false], "it is told once");
+        assert_eq!(refused, [*control == Some("unknown"), false], "the error is reported once");
         let ((a, _), (b, addresses)) = (node.pod(&format!("a{row}")), node.pod(&format!("b{row}")));
         addresses.iter().for_each(|address| assert_eq!(controls(&a, &b, *address), [*expect; 2], "{control:?}"));
         assert_eq!(controls(&a, &node.machine, outside)[0], own);
@@ -109,7 +109,7 @@ fn tcp_has_the_clusters_congestion_control_within_it_alone() {
 }
 
 #[test]
-fn a_pod_is_not_heard_under_an_address_of_another() {
+fn drops_spoofed_pod_source_address() {
     let node = Node::start(&["10.42.1.0/24"]);
     let ((a, own), (b, other)) = (node.pod("a"), node.pod("b"));
     let forged = parse("10.42.1.77");
@@ -119,7 +119,7 @@ fn a_pod_is_not_heard_under_an_address_of_another() {
 }
 
 #[test]
-fn attaching_and_detaching_again_change_nothing() {
+fn attach_and_detach_are_idempotent() {
     let node = Node::start(&["10.42.1.0/29"]);
     let first = node.attach("a");
     assert_eq!(node.attach("a"), first);
@@ -127,7 +127,7 @@ fn attaching_and_detaching_again_change_nothing() {
     node.detach("a");
     node.detach("never-there");
     assert!(node.uids().is_empty() && !first.netns.exists());
-    assert_eq!(node.attach("a").addresses, [parse("10.42.1.3")], "a freed address comes again last");
+    assert_eq!(node.attach("a").addresses, [parse("10.42.1.3")], "a freed address is reused last");
 }
 
 #[test]
@@ -139,15 +139,15 @@ fn a_restarted_process_finds_all_pods() {
     assert_eq!(node.network.attached(), [("a".to_owned(), a.clone())]);
     fs::remove_file(node.config.state_dir.join("pod-network.json")).unwrap();
     node.reopen();
-    assert_eq!(node.network.attached(), [("a".to_owned(), a)], "the kernel is asked alone");
+    assert_eq!(node.network.attached(), [("a".to_owned(), a)], "the kernel's state is enough");
     assert_eq!(node.attach("c").addresses, b.addresses);
 }
 
 #[test]
-fn what_a_reboot_left_is_cleared_away() {
+fn cleans_up_after_reboot() {
     let mut node = Node::start(&["10.42.1.0/24"]);
     let gone = node.attach("gone");
-    // A reboot takes the mount, not always the file.
+    // A reboot removes the mount but not always the file.
     nix::mount::umount(&gone.netns).unwrap();
     node.reopen();
     assert!(node.uids().is_empty() && !gone.netns.exists());
@@ -158,7 +158,7 @@ fn what_a_reboot_left_is_cleared_away() {
 }
 
 #[test]
-fn a_damaged_attachment_is_made_whole() {
+fn repairs_damaged_attachment() {
     let node = Node::start(&["10.42.1.0/24"]);
     let (a, addresses) = node.pod("a");
     node.machine.add_address("lo", parse("192.0.2.1"));
@@ -173,7 +173,7 @@ fn a_damaged_attachment_is_made_whole() {
 }
 
 #[test]
-fn a_full_range_and_a_strange_uid_are_refused() {
+fn rejects_exhausted_cidr_and_invalid_uid() {
     let node = Node::start(&["10.42.1.0/30"]);
     node.attach("a");
     let attach = |uid| node.runtime.block_on(node.network.attach(uid)).unwrap_err();
@@ -194,7 +194,7 @@ fn many_pods_are_attached_at_once_and_quickly() {
     let each = started.elapsed() / PODS;
     let addresses: std::collections::BTreeSet<_> =
         attached.into_iter().flat_map(|attached| attached.unwrap().addresses).collect();
-    assert_eq!(addresses.len(), 2 * PODS as usize, "none is given twice");
+    assert_eq!(addresses.len(), 2 * PODS as usize, "no address is allocated twice");
     eprintln!("{PODS} pods attached, {each:?} each");
     assert!(each < Duration::from_millis(150), "{each:?}");
 }

@@ -1,4 +1,4 @@
-//! A change of the kernel's table, as one transaction of nft(8). Pure. Main type: [`Batch`].
+//! Renders a change to the policy table as one nft(8) transaction. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -8,7 +8,7 @@ use crate::services::Facts;
 use crate::services::batch::write_elements;
 use crate::services::program::Element;
 
-/// One transaction: no packet sees a part of it.
+/// One atomic transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
     /// New sets, with their types.
@@ -22,7 +22,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Sets, chains and elements that change.
+    /// Returns the number of changed sets, chains and elements.
     pub fn len(&self) -> usize {
         let names = self.sets.len() + self.chains.len() + self.gone_chains.len() + self.gone_sets.len();
         names + self.delete.len() + self.add.len()
@@ -33,14 +33,14 @@ impl Batch {
         self.len() == 0
     }
 
-    /// As `nft -f -` reads it: what is named is there before, and is gone after what names it.
+    /// Renders the input for `nft -f -`. Objects are created before their first reference and deleted after their last.
     pub fn text(&self) -> String {
         let mut out = String::new();
         // Writing into a string cannot fail.
         for (name, kind) in &self.sets {
             let _ = writeln!(out, "add set {TABLE} {name} {{ type {kind}; }}");
         }
-        // Chains may lead to each other.
+        // Create all chains first, because they can refer to each other.
         for name in self.chains.keys() {
             let _ = writeln!(out, "add chain {TABLE} {name}");
         }
@@ -62,12 +62,12 @@ impl Batch {
         out
     }
 
-    /// As [`Batch::text`], with the table made anew: packets see the old one or the new one.
+    /// Like [`Batch::text`], but atomically recreates the table.
     pub(super) fn rebuild_text(&self, facts: &Facts) -> String {
         let (version, fixed) = (version_chain(facts), text(facts));
         format!("{REMOVE}table {TABLE}\n{fixed}chain {TABLE} {version} {{ }}\n{}", self.text())
     }
 }
 
-/// Takes the table away, whether it is there or not.
+/// Deletes the table, whether or not it exists.
 pub(super) const REMOVE: &str = "table inet mesh_policies\ndelete table inet mesh_policies\n";

@@ -1,4 +1,5 @@
-//! The rules of a chain: who passes returns to where the chain was called, everybody else is dropped. Pure. Main function: [`rules`].
+//! Renders the rules of a pod's chain. Allowed packets return to the calling chain, and all others are dropped. Does no
+//! I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ use crate::services::chain::{digit, header};
 use crate::services::objects::Protocol;
 use net_cluster::key::sha256;
 
-/// Which way connections go, as the pod sees it.
+/// The direction of a connection, from the pod's point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Direction {
     Ingress,
@@ -18,7 +19,7 @@ pub(super) enum Direction {
 }
 
 impl Direction {
-    /// Where the other side's address is.
+    /// Returns the nft field that holds the peer's address.
     fn other(self) -> &'static str {
         match self {
             Self::Ingress => "saddr",
@@ -26,7 +27,7 @@ impl Direction {
         }
     }
 
-    /// The map that leads from a pod's address to its chain.
+    /// Returns the name of the map from pod address to chain.
     pub(super) fn map(self) -> &'static str {
         match self {
             Self::Ingress => "ingress",
@@ -45,14 +46,15 @@ pub(super) fn ports(family: Family, id: &str) -> String {
     format!("ports{}_{id}", digit(family))
 }
 
-/// Name of the chain that has these rules: pods under the same rules share it.
+/// Returns the name of the chain with these rules. Pods with the same rules share a chain.
 pub(super) fn name(direction: Direction, rules: &[String]) -> String {
     let digest = sha256(&[rules.join("\n").as_bytes()]);
     let digits: String = digest.iter().take(10).map(|byte| format!("{byte:02x}")).collect();
     format!("{}_{digits}", direction.map())
 }
 
-/// Where the packets of a pod's connections go, and the chains that this needs, each after those that it leads to.
+/// Returns the verdict for a pod's connections and the chains that it needs. Each chain follows those that it refers
+/// to.
 pub(super) fn chains(direction: Direction, rules: &PodRules) -> (String, Vec<Vec<String>>) {
     let (own, admin, baseline) = match direction {
         Direction::Ingress => (&rules.ingress, &rules.admin.ingress, &rules.baseline.ingress),
@@ -69,10 +71,10 @@ pub(super) fn chains(direction: Direction, rules: &PodRules) -> (String, Vec<Vec
     (entry, second.into_iter().chain(first).collect())
 }
 
-/// Who returns from a chain is let through.
+/// Returning from a chain allows the packet.
 const PASS: &str = "return";
 
-/// Rules of administrators, in their order; whom none means, goes on.
+/// Renders one tier of cluster-wide rules in order. Unmatched packets continue with `next`.
 fn ruled(direction: Direction, rules: &[Ruled], next: &str) -> Vec<String> {
     let verdict = |action| match action {
         Action::Accept => PASS,
@@ -86,7 +88,7 @@ fn ruled(direction: Direction, rules: &[Ruled], next: &str) -> Vec<String> {
     rules.iter().flat_map(line).chain([next.to_owned()]).collect()
 }
 
-/// As nft reads them.
+/// Renders NetworkPolicy rules for nft.
 pub(super) fn rules(direction: Direction, allowed: &[Allowed]) -> Vec<String> {
     let conditions = conditions(direction, allowed);
     if conditions.contains("") {
@@ -95,7 +97,8 @@ pub(super) fn rules(direction: Direction, allowed: &[Allowed]) -> Vec<String> {
     conditions.into_iter().map(|one| format!("{one}{PASS}")).chain(["drop".to_owned()]).collect()
 }
 
-/// What is true of the connections that are meant: one of these; an empty one is true of all. Blocks on the same ports are one set.
+/// Returns the alternative match expressions for these connections. An empty expression matches everything. IP blocks
+/// with the same ports share one set.
 fn conditions(direction: Direction, allowed: &[Allowed]) -> BTreeSet<String> {
     let mut passes = BTreeSet::new();
     let mut blocks: BTreeMap<_, Vec<IpNet>> = BTreeMap::new();
@@ -117,7 +120,7 @@ fn conditions(direction: Direction, allowed: &[Allowed]) -> BTreeSet<String> {
     passes
 }
 
-/// What the other side's address must be; `None` where it can't be of this family.
+/// Returns the match on the peer's address, or `None` if the peer has no address in this IP family.
 fn address(direction: Direction, family: Family, peer: &Peer) -> Option<String> {
     match peer {
         Peer::Any => Some(String::new()),
@@ -129,10 +132,10 @@ fn address(direction: Direction, family: Family, peer: &Peer) -> Option<String> 
     }
 }
 
-/// An address within ranges, or outside of them.
+/// Returns the match for an address inside, or outside, the given CIDRs.
 fn within(direction: Direction, family: Family, ranges: &[IpNet], outside: bool) -> Option<String> {
     let ours: Vec<IpNet> = ranges.iter().filter(|range| Family::of(&range.addr()) == family).copied().collect();
-    // Overlapping ranges would be refused.
+    // nft rejects overlapping ranges.
     let ours = IpNet::aggregate(&ours);
     let all = match family {
         Family::V4 => "meta nfproto ipv4 ",
@@ -156,7 +159,7 @@ fn with_ports(family: Family, peer: &str, told: Option<&[Ports]>) -> Vec<String>
     by_number.chain(named).map(|ports| format!("{peer}{ports} ")).collect()
 }
 
-/// The ports of one protocol, none of them twice: that would be refused.
+/// Returns the match on one protocol's ports. Ranges are merged because nft rejects duplicates.
 fn numbers(wanted: Protocol, told: &[Ports]) -> Option<String> {
     let mut ranges: Vec<(u16, u16)> = told
         .iter()
@@ -198,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn who_passes_returns_and_the_rest_is_dropped() {
+    fn allowed_returns_and_rest_is_dropped() {
         let any = json!({ "peer": "any", "ports": null });
         let set = json!({ "peer": { "set": "ab" }, "ports": null });
         check(Direction::Ingress, &json!([]), &["drop"]);
@@ -227,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn administrators_are_asked_first_and_where_nobody_else_says_anything() {
+    fn admin_tier_comes_first_and_baseline_last() {
         let set = |id: &str| json!([{ "peer": { "set": id }, "ports": null }]);
         let any = json!([{ "peer": "any", "ports": null }]);
         let ruled = |all: &[(&str, &Value)]| -> Value {

@@ -1,13 +1,13 @@
-//! Things in the kernel that several objects want, each under a key, and what changed of them. Pure. Main type: [`Claims`].
+//! Reference-counts the kernel objects that several API objects need, and tracks which ones changed. Does no I/O.
 
 use std::collections::BTreeMap;
 
-/// What is wanted under each key, and by how many. Where there is more than one thing under a key, the first one counts: two pods may
-/// have one address for a moment, when one ends and the other begins.
+/// The desired values under each key, with reference counts. If a key has several values, the smallest wins. Two pods
+/// can briefly share an address when one replaces the other.
 #[derive(Clone, Debug)]
 pub(super) struct Claims<K, V> {
     wanted: BTreeMap<K, BTreeMap<V, usize>>,
-    /// What was there under the keys that were touched since the last look.
+    /// The previous value of each key touched since the last call to `changes`.
     before: BTreeMap<K, Option<V>>,
 }
 
@@ -17,7 +17,7 @@ impl<K, V> Default for Claims<K, V> {
     }
 }
 
-/// Something that changed: the key, what was there, what is to be there.
+/// A key with its old and new value.
 pub(super) type Changed<K, V> = (K, Option<V>, Option<V>);
 
 impl<K: Ord + Clone, V: Ord + Clone> Claims<K, V> {
@@ -31,13 +31,13 @@ impl<K: Ord + Clone, V: Ord + Clone> Claims<K, V> {
         }
     }
 
-    /// One more object wants this.
+    /// Adds a reference.
     pub(super) fn add(&mut self, key: K, value: V) {
         self.touch(&key);
         *self.wanted.entry(key).or_default().entry(value).or_default() += 1;
     }
 
-    /// One object less wants this.
+    /// Removes a reference.
     pub(super) fn remove(&mut self, key: &K, value: &V) {
         self.touch(key);
         let Some(values) = self.wanted.get_mut(key) else { return };
@@ -52,7 +52,7 @@ impl<K: Ord + Clone, V: Ord + Clone> Claims<K, V> {
         }
     }
 
-    /// What changed since the last call.
+    /// Returns the changes since the last call.
     pub(super) fn changes(&mut self) -> Vec<Changed<K, V>> {
         let before = std::mem::take(&mut self.before);
         let changes = before.into_iter().map(|(key, before)| {
@@ -62,7 +62,7 @@ impl<K: Ord + Clone, V: Ord + Clone> Claims<K, V> {
         changes.filter(|(_, before, after)| before != after).collect()
     }
 
-    /// All that is wanted.
+    /// Iterates over the effective value of each key.
     pub(super) fn all(&self) -> impl Iterator<Item = (&K, &V)> {
         self.wanted.iter().filter_map(|(key, values)| Some((key, values.keys().next()?)))
     }
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_nobody_wanted_before_is_new() {
+    fn only_first_reference_is_a_change() {
         let mut claims = Claims::default();
         claims.add("a", 1);
         claims.add("a", 1);

@@ -1,4 +1,4 @@
-//! Keeps the kernel equal to a [`Table`]: carries its changes out, and starts over where one fails. Main type: [`Enforcer`].
+//! Keeps the kernel in sync with a [`Table`]. Applies changes incrementally and does a full resync after a failure.
 
 use std::time::Instant;
 
@@ -9,10 +9,10 @@ use super::skeleton::{TABLE, version_chain};
 use super::table::Table;
 use crate::services::nft::{Nft, NftError};
 
-/// See the file's head.
+/// Applies the policy table to the kernel.
 #[derive(Debug)]
 pub struct Enforcer {
-    /// What is wanted. Change it, then call [`Enforcer::sync`].
+    /// The desired state. Call [`Enforcer::sync`] after changing it.
     pub table: Table,
     nft: Nft,
     kernel: Kernel,
@@ -27,15 +27,15 @@ enum Kernel {
 }
 
 impl Enforcer {
-    /// Nothing is touched before the first [`Enforcer::sync`].
+    /// Creates an enforcer. The kernel is not changed until the first [`Enforcer::sync`].
     pub fn new(table: Table, nft: Nft) -> Self {
         Self { table, nft, kernel: Kernel::Unknown }
     }
 
-    /// Puts what changed in force; returns how much that was.
+    /// Applies pending changes and returns their number.
     ///
     /// # Errors
-    /// [`NftError`]; the next call compares all and tries again.
+    /// After an [`NftError`], the next call does a full resync.
     pub async fn sync(&mut self) -> Result<usize, NftError> {
         let started = Instant::now();
         let batch = self.table.batch();
@@ -51,7 +51,7 @@ impl Enforcer {
         };
         self.kernel = if self.table.is_wanted() { Kernel::Table } else { Kernel::NoTable };
         if changed > 0 {
-            debug!(changed, isolated = self.table.isolated(), "policies in force after {:?}", started.elapsed());
+            debug!(changed, isolated = self.table.isolated(), "network policies applied in {:?}", started.elapsed());
         }
         Ok(changed)
     }
@@ -63,13 +63,13 @@ impl Enforcer {
         Ok(batch.len())
     }
 
-    /// Compares the kernel's table with what is wanted, and makes it anew where it is not ours.
+    /// Reconciles the kernel's table with the desired state. Recreates it if its skeleton version differs.
     async fn install(&self) -> Result<usize, NftError> {
         let wanted = self.table.everything();
         let version = version_chain(self.table.facts());
         let Some(present) = self.nft.listed(TABLE).await?.filter(|present| present.chains.contains(&version)) else {
             self.nft.run(&wanted.rebuild_text(self.table.facts())).await?;
-            info!(isolated = self.table.isolated(), "made the table of network policies");
+            info!(isolated = self.table.isolated(), "created the network policy table");
             return Ok(wanted.len());
         };
         let ours = |name: &&String| ["peers", "ports", "ingress_", "egress_"].iter().any(|own| name.starts_with(own));
@@ -86,23 +86,24 @@ impl Enforcer {
         self.apply(&batch).await
     }
 
-    /// Looks whether the table is still in the kernel: others may have flushed all rules. The next [`Enforcer::sync`] puts it back.
+    /// Checks that the table still exists, because other software may flush the ruleset. The next [`Enforcer::sync`]
+    /// restores it.
     ///
     /// # Errors
-    /// [`NftError`].
+    /// See [`NftError`].
     pub async fn look(&mut self) -> Result<(), NftError> {
         let version = version_chain(self.table.facts());
         if self.kernel == Kernel::Table && !self.nft.has_chain(TABLE, &version).await? {
-            warn!("the table of network policies was taken out of the kernel and is put back");
+            warn!("the network policy table was removed from the kernel; restoring it");
             self.kernel = Kernel::Unknown;
         }
         Ok(())
     }
 
-    /// Enforces nothing any more.
+    /// Removes the table, which ends all enforcement.
     ///
     /// # Errors
-    /// [`NftError`].
+    /// See [`NftError`].
     pub async fn remove(nft: &Nft) -> Result<(), NftError> {
         nft.run(REMOVE).await.map(drop)
     }

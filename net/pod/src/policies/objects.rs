@@ -1,4 +1,4 @@
-//! What the data plane is told of policies: JSON, as the crate `network-policy` writes it. Main types: [`PodRules`], [`Member`].
+//! The compiled policies that the data plane receives, in the JSON format that the `network-policy` crate writes.
 
 use std::net::IpAddr;
 
@@ -7,59 +7,59 @@ use serde::Deserialize;
 
 use crate::services::objects::{Protocol, Unreadable};
 
-/// What a pod of this node may receive and send.
+/// The ingress and egress rules of a pod on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct PodRules {
-    /// Its addresses.
+    /// The pod's addresses.
     pub addresses: Vec<IpAddr>,
-    /// From whom connections may come; `None`: from everybody.
+    /// The allowed incoming connections. `None` allows all.
     pub ingress: Option<Vec<Allowed>>,
-    /// To whom they may go; `None`: to everybody.
+    /// The allowed outgoing connections. `None` allows all.
     pub egress: Option<Vec<Allowed>>,
-    /// What administrators say before that.
+    /// Admin-tier rules, evaluated before NetworkPolicies.
     #[serde(default)]
     pub admin: Rulings,
-    /// What they say where the above says nothing.
+    /// Baseline-tier rules, evaluated if no NetworkPolicy applies.
     #[serde(default)]
     pub baseline: Rulings,
 }
 
-/// Rules of administrators. The first that means a connection decides.
+/// One tier of cluster-wide rules. The first matching rule decides.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct Rulings {
-    /// Of connections to the pod.
+    /// Rules for incoming connections.
     pub ingress: Vec<Ruled>,
-    /// Of connections from it.
+    /// Rules for outgoing connections.
     pub egress: Vec<Ruled>,
 }
 
-/// One of them.
+/// A cluster-wide rule.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Ruled {
-    /// What becomes of the connections.
+    /// The action for matching connections.
     pub action: Action,
-    /// Which.
+    /// The connections that match.
     pub connections: Vec<Allowed>,
 }
 
-/// What an administrator does with a connection.
+/// The action of a cluster-wide rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Action {
-    /// It is let through.
+    /// Allow the connection.
     Accept,
-    /// It is dropped.
+    /// Drop the connection.
     Deny,
-    /// Those decide who come next.
+    /// Continue with the next tier.
     Pass,
 }
 
-/// Connections that a rule means.
+/// The connections that a rule matches.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Allowed {
-    /// The other side.
+    /// The peer.
     pub peer: Peer,
-    /// The ports asked for; `None`: any, and protocols without ports.
+    /// The destination ports. `None` matches all ports and protocols without ports.
     pub ports: Option<Vec<Ports>>,
 }
 
@@ -67,64 +67,64 @@ pub struct Allowed {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Peer {
-    /// Anybody.
+    /// Any address.
     Any,
     /// The members of this set.
     Set(String),
-    /// Addresses.
+    /// An IP block.
     Block {
-        /// These.
+        /// The included CIDR.
         cidr: IpNet,
-        /// But not these.
+        /// The excluded CIDRs.
         except: Vec<IpNet>,
     },
 }
 
-/// Ports of one protocol.
+/// Destination ports.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Ports {
-    /// By number.
+    /// An inclusive port range.
     Range {
-        /// How they are spoken to.
+        /// The transport protocol.
         protocol: Protocol,
-        /// The first one.
+        /// The first port.
         first: u16,
-        /// The last one.
+        /// The last port.
         last: u16,
     },
-    /// Those of the members of this set, each its own.
+    /// A named port: a set in which each member has its own port number.
     Named(String),
 }
 
-/// The sets that a pod is in, wherever it runs.
+/// The sets that a pod anywhere in the cluster belongs to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct Member {
-    /// Its addresses.
+    /// The pod's addresses.
     pub addresses: Vec<IpAddr>,
-    /// Sets of pods.
+    /// The peer sets.
     pub sets: Vec<String>,
-    /// Sets of ports, and which port it is there.
+    /// The named-port sets, with the pod's protocol and port for each.
     pub ports: Vec<(String, Protocol, u16)>,
 }
 
 impl PodRules {
-    /// From what the data plane was told.
+    /// Parses the JSON from the control process.
     ///
     /// # Errors
-    /// [`Unreadable`].
+    /// Fails if the JSON is malformed.
     pub fn read(json: &[u8]) -> Result<Self, Unreadable> {
-        serde_json::from_slice(json).map_err(|source| Unreadable { kind: "pod's rules", source })
+        serde_json::from_slice(json).map_err(|source| Unreadable { kind: "pod policy rules", source })
     }
 
-    /// Those that count for what it sends to its own node. NetworkPolicies always allow that, so that the baseline is not asked where
-    /// one is about the pod.
+    /// Returns the rules for traffic to the pod's own node. NetworkPolicies always allow that traffic, so the baseline
+    /// tier is skipped if one selects the pod.
     pub(super) fn towards_node(&self) -> Self {
         let baseline = if self.egress.is_some() { Rulings::default() } else { self.baseline.clone() };
         Self { admin: self.admin.clone(), baseline, ..Self::default() }
     }
 
-    /// Whether any policy is about this pod.
+    /// Returns whether any policy selects this pod.
     pub fn is_isolated(&self) -> bool {
         let ruled = [&self.admin, &self.baseline];
         self.ingress.is_some()
@@ -134,11 +134,11 @@ impl PodRules {
 }
 
 impl Member {
-    /// From what the data plane was told.
+    /// Parses the JSON from the control process.
     ///
     /// # Errors
-    /// [`Unreadable`].
+    /// Fails if the JSON is malformed.
     pub fn read(json: &[u8]) -> Result<Self, Unreadable> {
-        serde_json::from_slice(json).map_err(|source| Unreadable { kind: "member of sets", source })
+        serde_json::from_slice(json).map_err(|source| Unreadable { kind: "policy set member", source })
     }
 }

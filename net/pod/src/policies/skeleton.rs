@@ -1,8 +1,8 @@
-//! The table's fixed part: where packets are caught, and the maps that lead to pods' chains. Pure. Main function: [`text`].
+//! The static part of the policy table: the hooks and the maps to pods' chains. Does no I/O.
 //!
-//! What a node sends to its own pods passes: its probes depend on it. What a pod sends to its own node is judged by administrators' rules
-//! alone. The exception is the cluster's DNS, which every node answers itself where others have pods for it: asking it is judged like any
-//! connection.
+//! Traffic from a node to its own pods is always allowed, because probes depend on it. Traffic from a pod to its own
+//! node is subject only to cluster-wide rules. Cluster DNS is the exception. Each node serves it where upstream uses
+//! pods, so queries are checked like any other connection.
 
 use std::fmt::Write;
 
@@ -17,22 +17,22 @@ use net_cluster::key::sha256;
 /// The table, in the node's own network namespace.
 pub(super) const TABLE: &str = "inet mesh_policies";
 
-/// The map that leads from a pod's address to the chain for what it sends to its own node.
+/// The map from a pod's address to its chain for traffic to its own node.
 pub(super) const TO_NODE: &str = "to_node";
 
-/// Packets of a connection that was let through.
+/// Accepts packets of connections that were already allowed.
 const RUNNING: &str = "ct state established,related accept";
 
-/// Without it a pod would not find its way out over IPv6.
+/// IPv6 does not work in a pod without neighbour discovery.
 const NEIGHBOUR_DISCOVERY: &str = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept";
 
-/// Names the fixed part, so that a table made by an older release or with other facts is told apart.
+/// Returns a chain name that hashes the static part, to detect a table from another version or configuration.
 pub(super) fn version_chain(facts: &Facts) -> String {
     let digest = sha256(&[text(facts).as_bytes()]);
     digest.iter().take(8).fold("version_".to_owned(), |name, byte| name + &format!("{byte:02x}"))
 }
 
-/// The fixed part, for an empty table.
+/// Renders the static part for an empty table.
 pub(super) fn text(facts: &Facts) -> String {
     let mut out = String::new();
     // Writing into a string cannot fail.
@@ -43,7 +43,7 @@ pub(super) fn text(facts: &Facts) -> String {
         }
     };
     let (mut forwarded, mut names) = (vec![RUNNING.to_owned()], Vec::new());
-    // The node's own address in the pod network is in its pods' range.
+    // Accept loopback traffic, because the node's overlay address is inside its pod CIDR.
     let mut received = [RUNNING, "iifname lo accept", NEIGHBOUR_DISCOVERY].map(str::to_owned).to_vec();
     let mut sets = String::new();
     for family in Family::ALL {
@@ -74,7 +74,7 @@ pub(super) fn text(facts: &Facts) -> String {
     }
     chain("forwarded", "type filter hook forward priority 0; policy accept;", forwarded);
     chain("received", "type filter hook input priority 0; policy accept;", received);
-    // Before the port may be changed to the one where names are answered.
+    // Runs before the DNS port may be translated to the server's actual port.
     chain("names", "type filter hook prerouting priority -105; policy accept;", names);
     sets + &out
 }

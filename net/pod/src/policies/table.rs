@@ -1,4 +1,4 @@
-//! The whole of what this node wants the kernel to do for policies, kept up to date change by change. Pure. Main type: [`Table`].
+//! The desired state of this node's policy table, updated incrementally. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ use super::skeleton::TO_NODE;
 use crate::services::program::Element;
 use crate::services::{Facts, Family, ObjectKey};
 
-/// See the file's head.
+/// The desired sets, chains and elements for network policies.
 #[derive(Debug)]
 pub struct Table {
     facts: Facts,
@@ -22,11 +22,11 @@ pub struct Table {
     sets: Claims<String, String>,
     /// Rules of chains, by name.
     chains: Claims<String, Vec<String>>,
-    /// Data of elements, by set and key; of those that a pod has twice, the one that goes to a chain comes first.
+    /// Element data by set and key. If an address has two verdicts, the `goto` to a chain wins.
     elements: Claims<(String, String), String>,
 }
 
-/// What one object wants in the kernel.
+/// The kernel objects that one API object needs.
 #[derive(Default)]
 struct Wants {
     sets: Vec<(String, String)>,
@@ -35,7 +35,7 @@ struct Wants {
 }
 
 impl Table {
-    /// Without policies.
+    /// Creates a table without policies.
     pub fn new(facts: Facts) -> Self {
         Self {
             facts,
@@ -48,7 +48,7 @@ impl Table {
         }
     }
 
-    /// Whether there are policies at all: without any there is no table.
+    /// Sets whether any policies exist. Without any, the kernel has no table.
     pub fn set_wanted(&mut self, is_wanted: bool) {
         self.is_wanted = is_wanted;
     }
@@ -57,7 +57,7 @@ impl Table {
         self.is_wanted
     }
 
-    /// The rules of a pod of this node; `None` where it is gone.
+    /// Sets the rules of a local pod, or removes them with `None`.
     pub fn set_rules(&mut self, key: ObjectKey, rules: Option<PodRules>) {
         let after = rules.as_ref().map(Wants::of_rules);
         let before = match rules {
@@ -67,7 +67,7 @@ impl Table {
         self.replace(before.as_ref().map(Wants::of_rules), after);
     }
 
-    /// The sets that a pod is in; `None` where it is in none.
+    /// Sets a pod's set memberships, or removes them with `None`.
     pub fn set_member(&mut self, key: ObjectKey, member: Option<Member>) {
         let after = member.as_ref().map(Wants::of_member);
         let before = match member {
@@ -87,17 +87,17 @@ impl Table {
         before.elements.into_iter().for_each(|one| self.elements.remove(&(one.set, one.key), &one.data));
     }
 
-    /// What the fixed part is made of.
+    /// Returns the configuration that the static part is built from.
     pub fn facts(&self) -> &Facts {
         &self.facts
     }
 
-    /// Pods of this node that a policy is about.
+    /// Returns the number of local pods that a policy selects.
     pub fn isolated(&self) -> usize {
         self.pods.values().filter(|rules| rules.is_isolated()).count()
     }
 
-    /// Everything that changed since the last call.
+    /// Returns all changes since the last call.
     pub fn batch(&mut self) -> Batch {
         let mut batch = Batch::default();
         for (name, _, after) in self.sets.changes() {
@@ -120,7 +120,7 @@ impl Table {
         batch
     }
 
-    /// All that should be in the kernel by now, as if nothing were.
+    /// Returns the full desired state, as a batch for an empty table.
     pub(super) fn everything(&self) -> Batch {
         let element = |((set, key), data): (&(String, String), &String)| Element {
             set: set.clone(),
@@ -154,7 +154,7 @@ impl Wants {
         wants
     }
 
-    /// The chains of these rules, and the elements of a map that lead to them from these addresses.
+    /// Adds the chains for `rules`, and the map elements that point to them from `addresses`.
     fn lead(&mut self, map: &str, addresses: &[IpAddr], direction: Direction, rules: &PodRules) {
         let (verdict, chains) = chain::chains(direction, rules);
         self.chains.extend(chains.into_iter().map(|rules| (chain::name(direction, &rules), rules)));
@@ -162,7 +162,7 @@ impl Wants {
         self.elements.extend(addresses.iter().map(element));
     }
 
-    /// It wants its sets as well: the rules that name them may come later.
+    /// A member also references its sets, because the rules that use them may arrive later.
     fn of_member(member: &Member) -> Self {
         let mut wants = Self::default();
         for ip in &member.addresses {
@@ -195,7 +195,7 @@ fn set_of_ports(family: Family, id: &str) -> (String, String) {
     (chain::ports(family, id), format!("{} . inet_proto . inet_service", address_type(family)))
 }
 
-/// The sets that rules name, each once.
+/// Returns the distinct sets that the rules refer to.
 fn sets_of<'a>(allowed: impl Iterator<Item = &'a Allowed>) -> BTreeSet<(String, String)> {
     let mut sets = BTreeSet::new();
     for (one, family) in allowed.flat_map(|one| Family::ALL.map(|family| (one, family))) {

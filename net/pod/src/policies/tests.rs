@@ -1,4 +1,5 @@
-//! The table as a state machine, and what the kernel makes of it: a node with pods in namespaces of its own, which needs root.
+//! Tests the table's transactions, and their effect in the kernel on a node with pods in real namespaces. The kernel
+//! tests require root.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
@@ -28,7 +29,7 @@ fn from_set(id: &str) -> Value {
     json!([{ "peer": { "set": id }, "ports": null }])
 }
 
-/// What a change of one isolated pod and its one peer costs: lines of the transaction.
+/// Checks the transaction that `change` produces for one isolated pod with one peer.
 fn check(change: impl FnOnce(&mut Table), expect: &[&str]) {
     let mut table = Table::new(facts());
     let rules = rules("10.42.0.2", &from_set("ab"), &Value::Null);
@@ -37,15 +38,15 @@ fn check(change: impl FnOnce(&mut Table), expect: &[&str]) {
     table.set_member(key("b"), member("10.42.1.2", &["ab"], &json!([])));
     table.batch();
     change(&mut table);
-    // Chains are named by their rules.
+    // Chain names are hashes of their rules.
     let chain = chain::name(chain::Direction::Ingress, &chain::rules(chain::Direction::Ingress, &allowed));
     let text = table.batch().text().replace(&chain, "ingress_CHAIN");
     assert_eq!(text.lines().collect::<Vec<_>>(), expect);
-    assert!(table.batch().is_empty(), "once is enough");
+    assert!(table.batch().is_empty(), "a change is returned only once");
 }
 
 #[test]
-fn a_peer_is_an_element_and_a_pod_under_known_rules_as_well() {
+fn new_peer_or_pod_with_known_rules_adds_only_elements() {
     check(
         |table| table.set_member(key("c"), member("10.42.1.3", &["ab"], &json!([]))),
         &["add element inet mesh_policies peers4_ab { 10.42.1.3 }"],
@@ -64,7 +65,7 @@ fn a_peer_is_an_element_and_a_pod_under_known_rules_as_well() {
 }
 
 #[test]
-fn rules_that_nobody_has_are_taken_away_after_who_named_them() {
+fn unused_chains_are_deleted_after_their_references() {
     check(
         |table| {
             table.set_rules(key("a"), rules("10.42.0.2", &Value::Null, &Value::Null));
@@ -83,7 +84,7 @@ fn rules_that_nobody_has_are_taken_away_after_who_named_them() {
     );
 }
 
-/// Two pods of a node that has policies.
+/// A node with two pods and a policy enforcer.
 struct Pods {
     lab: Lab,
     enforcer: Enforcer,
@@ -110,7 +111,7 @@ impl Pods {
         })
     }
 
-    /// A new process that knows the same.
+    /// Simulates a restarted process whose table `fill` populates.
     fn restart(&mut self, fill: impl FnOnce(&mut Table)) -> usize {
         let mut table = Table::new(facts());
         table.set_wanted(true);
@@ -129,7 +130,7 @@ fn is_dropped<T: std::fmt::Debug>(answer: std::io::Result<T>) {
 }
 
 #[test]
-fn pods_are_judged_at_both_ends_and_running_connections_go_on() {
+fn enforces_both_ends_and_keeps_established_connections() {
     let mut pods = Pods::start();
     let ((a, a_ip), (b, b_ip)) = (pods.lab.pod("a"), pods.lab.pod("b"));
     serve(&a, "a", 8080);
@@ -163,7 +164,7 @@ fn pods_are_judged_at_both_ends_and_running_connections_go_on() {
         table.set_rules(key("b"), rules(&b_ip.to_string(), &Value::Null, &named));
         open(table, "a", a_ip);
     };
-    assert!(pods.restart(fill) > 0, "what changed meanwhile, and the rest is as it was");
+    assert!(pods.restart(fill) > 0, "only the differences are applied");
     assert_eq!(pods.restart(fill), 0, "nothing had to change");
     assert!(ask(&b, &to_a).is_ok());
     pods.change(|table| table.set_wanted(false));
@@ -171,7 +172,7 @@ fn pods_are_judged_at_both_ends_and_running_connections_go_on() {
 }
 
 #[test]
-fn services_are_judged_by_who_answers_and_who_asks() {
+fn service_traffic_is_checked_by_client_and_endpoint() {
     let mut pods = Pods::start();
     let ((a, a_ip), (b, b_ip)) = (pods.lab.pod("a"), pods.lab.pod("b"));
     serve(&a, "a", 8080);
@@ -203,14 +204,14 @@ fn services_are_judged_by_who_answers_and_who_asks() {
 }
 
 #[test]
-fn only_administrators_keep_a_pod_from_its_own_node() {
+fn only_cluster_policies_block_traffic_to_own_node() {
     let mut pods = Pods::start();
     let (a, addresses) = pods.lab.dual_pod("a");
     serve(&pods.lab.node, "node", 8080);
     serve(&a, "a", 8080);
     let deny =
         json!({ "ingress": [], "egress": [{ "action": "deny", "connections": [{ "peer": "any", "ports": null }] }] });
-    // The first one finds pod and node unknown to each other, so that they have to ask for their neighbours.
+    // The first case runs with empty neighbour caches, so it also tests neighbour discovery.
     for (mut rules, passes) in [
         (json!({ "admin": deny }), false),
         (json!({ "baseline": deny }), false),
@@ -226,15 +227,15 @@ fn only_administrators_keep_a_pod_from_its_own_node() {
             assert_eq!(ask(&a, &to).is_ok(), passes, "{to}: {rules}");
         }
     }
-    assert!(ask(&pods.lab.node, "10.42.0.1:8080").is_ok(), "the node is none of its pods");
+    assert!(ask(&pods.lab.node, "10.42.0.1:8080").is_ok(), "the node is not treated as a pod");
 }
 
 #[test]
-fn the_clusters_names_are_asked_as_policies_allow() {
+fn cluster_dns_is_subject_to_policies() {
     let mut pods = Pods::start();
     let (a, a_ip) = pods.lab.pod("a");
     pods.lab.node.add_address("lo", "10.43.0.10".parse().unwrap());
-    // Answered at another port, as where the usual one is taken, and from the address that was asked.
+    // The server uses another port, as when port 53 is taken, and replies from the queried address.
     let server = pods.lab.node.run(|| std::net::UdpSocket::bind("10.43.0.10:10053").unwrap());
     std::thread::spawn(move || {
         let mut byte = [0];

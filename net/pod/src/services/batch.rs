@@ -1,4 +1,4 @@
-//! A change of the kernel's table: what to add and to delete, as one transaction of `nft`. Pure. Main type: [`Batch`].
+//! Renders a change to the Services table as one `nft` transaction. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -9,7 +9,7 @@ use super::frontend::Frontend;
 use super::program::Element;
 use super::skeleton::{self, Facts, TABLE};
 
-/// One transaction. Elements deleted and added under one key are changed in place: no packet sees the gap.
+/// One transaction. Deleting and adding the same key replaces the element atomically.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
     pub(super) chains: BTreeSet<Chain>,
@@ -18,12 +18,12 @@ pub struct Batch {
     pub(super) withdrawn: Vec<Withdrawn>,
 }
 
-/// A UDP front whose clients may still be bound to an endpoint that serves no more: UDP has no end that would free them.
+/// A UDP frontend that lost an endpoint. Its conntrack entries must be deleted, because UDP flows never close.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Withdrawn {
-    /// What the clients ask.
+    /// The frontend.
     pub frontend: Frontend,
-    /// Endpoints that still serve it.
+    /// The endpoints that still serve it.
     pub keep: BTreeSet<SocketAddr>,
 }
 
@@ -33,17 +33,17 @@ impl Batch {
         self.chains.is_empty() && self.delete.is_empty() && self.add.is_empty() && self.withdrawn.is_empty()
     }
 
-    /// Elements that change.
+    /// Returns the number of changed elements.
     pub fn len(&self) -> usize {
         self.delete.len() + self.add.len()
     }
 
-    /// UDP fronts that lost an endpoint.
+    /// Returns the UDP frontends that lost an endpoint.
     pub fn withdrawn(&self) -> &[Withdrawn] {
         &self.withdrawn
     }
 
-    /// Notes what becomes of a front's or service's elements.
+    /// Records the difference between the old and new elements of a frontend or Service.
     pub(super) fn replace(&mut self, before: Vec<Element>, after: Vec<Element>) {
         let (before, after): (BTreeSet<_>, BTreeSet<_>) = (before.into_iter().collect(), after.into_iter().collect());
         for gone in before.difference(&after) {
@@ -54,7 +54,7 @@ impl Batch {
         }
     }
 
-    /// An element that comes and goes within one batch is none.
+    /// Records an addition or deletion. Opposite changes within one batch cancel out.
     fn drop_or(&mut self, element: &Element, add: bool) {
         let (same, other) = if add { (&mut self.add, &mut self.delete) } else { (&mut self.delete, &mut self.add) };
         if !other.remove(element) {
@@ -62,11 +62,12 @@ impl Batch {
         }
     }
 
-    /// As `nft -f -` reads it.
+    /// Renders the input for `nft -f -`.
     pub fn text(&self) -> String {
         let mut out = String::new();
         for chain in &self.chains {
-            // Writing into a string cannot fail. Adding what exists is no error, but would double its rules: flush.
+            // Writing to a string cannot fail. Adding an existing chain succeeds but would duplicate its rules, so
+            // flush it.
             let _ = writeln!(out, "add chain {TABLE} {name}\nflush chain {TABLE} {name}", name = chain.name());
             for rule in chain.rules() {
                 let _ = writeln!(out, "add rule {TABLE} {} {rule}", chain.name());
@@ -77,7 +78,7 @@ impl Batch {
         out
     }
 
-    /// As [`Batch::text`], with the table made anew: all or nothing, so that packets see the old one or the new one.
+    /// Like [`Batch::text`], but atomically recreates the table.
     pub(super) fn rebuild_text(&self, facts: &Facts) -> String {
         let version = skeleton::version_chain(facts);
         let fixed = skeleton::text(facts);
@@ -88,11 +89,11 @@ impl Batch {
     }
 }
 
-/// One command for each set or map of a table.
+/// Writes one command per set or map.
 pub(crate) fn write_elements(out: &mut String, table: &str, verb: &str, elements: &BTreeSet<Element>) {
     let mut by_set: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for element in elements {
-        // A deletion names the key alone: of a map's element whose data has moved on, too.
+        // Delete by key only, so that it also works if a map element's data has changed.
         let with_data = verb == "add" && !element.data.is_empty();
         let text = if with_data { format!("{} : {}", element.key, element.data) } else { element.key.clone() };
         by_set.entry(&element.set).or_default().push(text);

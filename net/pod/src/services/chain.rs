@@ -1,22 +1,22 @@
-//! The chains that choose an endpoint, one for each number of endpoints in use, and those that keep clients out. Made when first needed. Pure.
-//! Main type: [`Chain`].
+//! The chains that select an endpoint (one per endpoint count in use) and those that filter clients. They are created
+//! on demand. Does no I/O.
 //!
-//! A packet's mark carries the slot drawn, and then for a client that sticks the endpoint's number. Only the first packet
-//! of a connection comes here; connection tracking treats the others alike.
+//! The packet mark carries the randomly chosen slot and, with session affinity, then the endpoint's ID. Only the first
+//! packet of a connection passes through these chains. Conntrack handles the rest.
 
 use super::frontend::Family;
 use net_cluster::key::sha256;
 
-/// Upper half of a packet's mark that says: endpoints see the client's own address. The lower half is a slot.
+/// Upper half of the packet mark if the client address is preserved. The lower half is the slot.
 const PLAIN_MARK: u32 = 0x4d45_0000;
 
-/// Upper half of a packet's mark that says: endpoints see this node's overlay address.
+/// Upper half of the packet mark if the source is masqueraded to this node's overlay address.
 pub(super) const MASQUERADE_MARK: u32 = 0x4d46_0000;
 
-/// Upper half of a packet's mark that says: as [`PLAIN_MARK`], and the client is of this node, which the front treats otherwise.
+/// Like [`PLAIN_MARK`], for a client on this node, for which the frontend has separate endpoints.
 const INSIDE_MARK: u32 = 0x4d47_0000;
 
-/// Upper half of the mark of packets that a front's chain chooses an endpoint for.
+/// Returns the upper half of the packet mark for a frontend's chain.
 pub(super) fn base(masquerade: bool, inside: bool) -> u32 {
     match (masquerade, inside) {
         (true, _) => MASQUERADE_MARK,
@@ -25,7 +25,7 @@ pub(super) fn base(masquerade: bool, inside: bool) -> u32 {
     }
 }
 
-/// Suffix of the names that exist once a family.
+/// Returns the suffix of names that exist once per IP family.
 pub(crate) fn digit(family: Family) -> char {
     match family {
         Family::V4 => '4',
@@ -33,20 +33,20 @@ pub(crate) fn digit(family: Family) -> char {
     }
 }
 
-/// Makes the choice by a client's address the same on every node.
+/// A fixed seed, so that hashing a client address gives the same result on every node.
 const CLIENT_SEED: u32 = 0x6d65_7368;
 
-/// A chain that fronts of the same sort share.
+/// A chain that frontends of the same kind share.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Chain {
-    /// Chooses an endpoint.
+    /// Selects an endpoint.
     Serve(Serve),
-    /// Lets only some clients pass.
+    /// Filters by client address.
     Fence(Fence),
 }
 
 impl Chain {
-    /// Its name in the table.
+    /// Returns the chain's name.
     pub(super) fn name(&self) -> String {
         match self {
             Self::Serve(serve) => serve.name(),
@@ -54,7 +54,7 @@ impl Chain {
         }
     }
 
-    /// Its rules, one a line.
+    /// Returns the chain's rules.
     pub(super) fn rules(&self) -> Vec<String> {
         match self {
             Self::Serve(serve) => serve.rules(),
@@ -63,11 +63,11 @@ impl Chain {
     }
 }
 
-/// Lets clients of these ranges pass, and no others.
+/// Allows only clients in these CIDRs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Fence {
     pub(super) family: Family,
-    /// As nft writes them, sorted.
+    /// Sorted, in nft syntax.
     pub(super) ranges: Vec<String>,
 }
 
@@ -84,20 +84,19 @@ impl Fence {
     }
 }
 
-/// Chooses one of so many endpoints.
+/// Selects one of a fixed number of endpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Serve {
-    /// Of the addresses.
     pub(super) family: Family,
-    /// The client asked a port of a node.
+    /// Whether the frontend is a NodePort.
     pub(super) node_port: bool,
-    /// Endpoints see the overlay address.
+    /// Whether to masquerade to the overlay address.
     pub(super) masquerade: bool,
-    /// For clients of this node, which the front treats otherwise.
+    /// Whether the chain is for clients on this node, which have separate endpoints.
     pub(super) inside: bool,
-    /// How long a client sticks.
+    /// The session affinity timeout.
     pub(super) affinity_seconds: Option<u32>,
-    /// How many there are to choose from.
+    /// The number of endpoints.
     pub(super) endpoints: usize,
 }
 
@@ -127,28 +126,28 @@ impl Serve {
                 format!("meta mark set jhash {ip} saddr mod {} seed {CLIENT_SEED} offset {base}", self.endpoints);
             return vec![draw, format!("{to} @slots{digit}")];
         }
-        // In this order: the language takes a masked address only at the first place.
+        // nft accepts a masked address only as the first part of a concatenation.
         let client = format!("{frontend} . {ip} saddr");
         let remember = format!("@affinity{digit} {{ {client} timeout {seconds}s : meta mark }}");
         let draw = format!("{draw} meta mark set {frontend} . meta mark map @ids{digit}");
         let to = format!("{to} @sticky{digit}");
         vec![
-            // Whom it had. If that endpoint serves no more, the last map holds it not, and the next rule runs.
+            // Try the client's previous endpoint. If it is gone, the last map lookup fails and the next rule runs.
             format!("meta mark set {client} map @affinity{digit} update {remember} {to}"),
             format!("{draw} delete @affinity{digit} {{ {client} : meta mark }} add {remember} {to}"),
-            // There is no room to remember one more client.
+            // The affinity map is full.
             format!("{draw} {to}"),
         ]
     }
 }
 
-/// Whether clients that stick are remembered. The key of an IPv6 client is too long for nft up to 1.0.6, which would fall over: its
-/// endpoint is chosen by its address alone, for as long as the endpoints stay.
+/// Returns whether session affinity is tracked per client. An IPv6 key is too long for nft up to 1.0.6, which would
+/// crash. IPv6 clients are hashed by address instead, which is stable while the endpoints do not change.
 pub(super) fn remembers(family: Family) -> bool {
     family == Family::V4
 }
 
-/// The header's name in nft's language.
+/// Returns nft's name for the IP header.
 pub(crate) fn header(family: Family) -> &'static str {
     match family {
         Family::V4 => "ip",
@@ -156,7 +155,7 @@ pub(crate) fn header(family: Family) -> &'static str {
     }
 }
 
-/// The packet's part of a key that is a front. For a node's port the address is made zero.
+/// Returns the nft expression for a packet's frontend key. For a NodePort, the address is masked to zero.
 pub(super) fn front_of(family: Family, node_port: bool) -> String {
     let zero = if node_port { format!(" & {}", family.unspecified()) } else { String::new() };
     format!("{} daddr{zero} . meta l4proto . th dport", header(family))

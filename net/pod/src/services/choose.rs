@@ -1,51 +1,52 @@
-//! Which endpoints a packet may go to from here: readiness, policy, topology and reach, as a pure function.
-//! Main type: [`Choice`].
+//! Selects a Service's endpoints by readiness, traffic policy, topology and node reachability. Does no I/O.
 //!
-//! Upstream's rules (ready, else serving and terminating; hints only where every ready endpoint has them; see
-//! <https://kubernetes.io/docs/concepts/services-networking/service/#traffic-policies>), and one of ours: endpoints on nodes
-//! whose path from here is dead come last. Nothing better left, they are used all the same: it may be the path's
-//! judge who errs, and no endpoint would be worse (fail open).
+//! Upstream's rules apply: ready endpoints first, then serving and terminating ones, and hints only if every ready
+//! endpoint has them. See <https://kubernetes.io/docs/concepts/services-networking/service/#traffic-policies>.
+//!
+//! Mesh adds one rule: endpoints on nodes that are unreachable from here come last. They are still used if there are no
+//! others (fail open), because the failure detector may be wrong.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::objects::Endpoint;
 
-/// What this node knows of itself and of the others.
+/// This node's location and its view of the other nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topology {
     /// This node's name.
     pub node: String,
-    /// This node's zone; empty where it has none.
+    /// This node's zone, or empty if it has none.
     pub zone: String,
     /// Names of the nodes that cannot be reached from here.
     pub dead: BTreeSet<String>,
 }
 
-/// Whose endpoints count.
+/// A traffic policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
-    /// All nodes'.
+    /// Use endpoints on all nodes.
     Cluster,
-    /// This node's.
+    /// Use only endpoints on this node.
     Local,
 }
 
-/// Where the packets of new connections go.
+/// Where new connections go.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Choice {
-    /// To one of these; never empty.
+    /// To one of these endpoints. Never empty.
     Endpoints(Vec<SocketAddr>),
-    /// There is no endpoint anywhere: say so to the client.
+    /// There are no endpoints. The connection is rejected.
     Nowhere,
-    /// There is none on this node, and the policy forbids others: upstream drops, so that balancers turn away.
+    /// The policy is `Local` and this node has no endpoint. Packets are dropped as upstream does, so that load
+    /// balancers fail over.
     NotHere,
 }
 
-/// A Service port's endpoint: where to, and what its slice says.
+/// An endpoint's address for a Service port, with its EndpointSlice entry.
 pub type Candidate<'a> = (SocketAddr, &'a Endpoint);
 
-/// Chooses among the endpoints of one Service port and family.
+/// Selects among the endpoints of one Service port and IP family.
 pub fn choose(candidates: &[Candidate<'_>], policy: Policy, around: &Topology) -> Choice {
     let ready = |one: &Endpoint| one.ready;
     let ending = |one: &Endpoint| one.serving && one.terminating;
@@ -75,10 +76,11 @@ fn pick(candidates: &[Candidate<'_>], fits: impl Fn(&Endpoint) -> bool) -> Vec<S
     fitting.into_iter().collect()
 }
 
-/// One of an endpoint's lists of those that should use it.
+/// Returns an endpoint's node hints or zone hints.
 type Hints = fn(&Endpoint) -> &Vec<String>;
 
-/// Those meant for this node, else for this zone, where every fitting endpoint says for whom it is.
+/// Returns the endpoints hinted for this node, or else for this zone. Hints apply only if every eligible endpoint has
+/// them.
 fn hinted(candidates: &[Candidate<'_>], fits: impl Fn(&Endpoint) -> bool, around: &Topology) -> Vec<SocketAddr> {
     let scopes: [(Hints, &String); 2] = [(|one| &one.nodes, &around.node), (|one| &one.zones, &around.zone)];
     for (hints, own) in scopes {
@@ -95,7 +97,7 @@ fn hinted(candidates: &[Candidate<'_>], fits: impl Fn(&Endpoint) -> bool, around
 mod tests {
     use super::*;
 
-    /// `ready`, `ending` or `gone`, on a node, meant for a zone.
+    /// Builds a `ready`, `ending` or `gone` endpoint on `node` with a hint for `zone`.
     fn endpoint(state: &str, node: &str, zone: &str) -> Endpoint {
         Endpoint {
             address: "10.42.0.1".parse().unwrap(),
@@ -127,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn ready_endpoints_serve_and_ending_ones_only_without_them() {
+    fn terminating_endpoints_are_used_only_without_ready_ones() {
         check(Policy::Cluster, &[], &[("ready", "n1", ""), ("ending", "n1", ""), ("ready", "n2", "")], &[1, 3]);
         check(Policy::Cluster, &[], &[("ending", "n1", ""), ("gone", "n2", "")], &[1]);
         check(Policy::Cluster, &[], &[("gone", "n2", "")], &[]);
@@ -135,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_on_dead_nodes_come_last_but_before_none() {
+    fn endpoints_on_dead_nodes_are_last_resort() {
         check(Policy::Cluster, &["n1"], &[("ready", "n1", ""), ("ready", "n2", "")], &[2]);
         check(Policy::Cluster, &["n1"], &[("ready", "n1", ""), ("ending", "n2", "")], &[2]);
         check(Policy::Cluster, &["n1", "n2"], &[("ready", "n1", ""), ("ready", "n2", "")], &[1, 2]);
@@ -143,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_local_policy_never_leaves_the_node() {
+    fn local_policy_never_leaves_the_node() {
         check(Policy::Local, &[], &[("ready", "here", ""), ("ready", "n2", "")], &[1]);
         check(Policy::Local, &[], &[("ending", "here", ""), ("ready", "n2", "")], &[1]);
         check(Policy::Local, &[], &[("ready", "n2", "")], &[u16::MAX]);
@@ -151,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn hints_count_where_every_ready_endpoint_has_one() {
+    fn hints_apply_only_if_all_ready_endpoints_have_them() {
         check(Policy::Cluster, &[], &[("ready", "n1", "a"), ("ready", "n2", "b")], &[1]);
         check(Policy::Cluster, &[], &[("ready", "n1", "a"), ("ready", "n2", "")], &[1, 2]);
         check(Policy::Cluster, &[], &[("ready", "n1", "b"), ("ready", "n2", "b")], &[1, 2]);

@@ -1,9 +1,8 @@
-//! Forgets flows to endpoints that serve no more (ctnetlink over netlink(7), kernel's nfnetlink_conntrack.h).
-//! Main type: [`Conntrack`].
+//! Deletes the conntrack entries of removed endpoints, using ctnetlink (netlink(7), `nfnetlink_conntrack.h`).
 //!
-//! A UDP client keeps its port for hours, and connection tracking would send its packets to the old endpoint for as
-//! long as they come. A TCP client of a dead node would wait for many minutes: once its flow is forgotten, its next packet goes
-//! to another endpoint, which does not know the connection and resets it. Blocking: the kernel answers within the call.
+//! A UDP client can keep its port for hours, and conntrack would send its packets to the old endpoint as long as they
+//! keep coming. A TCP client of a dead node would hang for many minutes. Once its entry is deleted, its next packet
+//! reaches another endpoint, which resets the connection. Calls block, because the kernel responds within the call.
 
 mod message;
 
@@ -19,23 +18,23 @@ use super::batch::Withdrawn;
 use super::frontend::Frontend;
 use super::objects::Protocol;
 
-/// Datagrams of one dump, some dozen flows each: beyond the largest table that a kernel takes by default.
+/// Maximum datagrams per dump, with a few dozen flows each. This exceeds the kernel's default table size.
 const DATAGRAMS_LIMIT: usize = 1 << 17;
 
-/// Flows forgotten by one call; a later change finds what is left.
+/// Maximum flows deleted per call. A later change deletes the rest.
 const FLOWS_LIMIT: usize = 1 << 16;
 
-/// A socket to the kernel, in the network namespace of the thread that opened it.
+/// A ctnetlink socket in the network namespace of the thread that opened it.
 pub struct Conntrack {
     socket: Socket,
     sequence: u32,
 }
 
 impl Conntrack {
-    /// Opens it; needs CAP_NET_ADMIN.
+    /// Opens the socket. Requires `CAP_NET_ADMIN`.
     ///
     /// # Errors
-    /// What the kernel says.
+    /// Fails on a socket error.
     pub fn open() -> io::Result<Self> {
         let mut socket = Socket::new(NETLINK_NETFILTER)?;
         socket.bind_auto()?;
@@ -43,20 +42,20 @@ impl Conntrack {
         Ok(Self { socket, sequence: 0 })
     }
 
-    /// Forgets all flows to these fronts that lead elsewhere than to the endpoints kept; returns how many those were.
+    /// Deletes the flows to these frontends whose endpoint was removed. Returns their number.
     ///
     /// # Errors
-    /// What the kernel says; flows that end meanwhile are none.
+    /// Fails on a netlink error. A flow that has already expired is not an error.
     pub fn forget(&mut self, withdrawn: &[Withdrawn]) -> io::Result<usize> {
         let frontends: BTreeMap<Frontend, &BTreeSet<SocketAddr>> =
             withdrawn.iter().map(|one| (one.frontend, &one.keep)).collect();
         self.forget_all(|flow| is_stale(flow, &frontends))
     }
 
-    /// Forgets all TCP flows through a front to endpoints in these ranges, which nobody reaches any more.
+    /// Deletes all TCP flows through a frontend to endpoints in these unreachable CIDRs.
     ///
     /// # Errors
-    /// As [`Conntrack::forget`].
+    /// See [`Conntrack::delete_stale`].
     pub fn reset(&mut self, ranges: &[IpNet]) -> io::Result<usize> {
         self.forget_all(|flow| {
             let gone = ranges.iter().any(|range| range.contains(&flow.answers.ip()));
@@ -98,12 +97,12 @@ impl Conntrack {
                 }
             }
         }
-        Err(io::Error::other("the kernel's answer has no end"))
+        Err(io::Error::other("the netlink response is too long"))
     }
 }
 
-/// Whether a flow leads to an endpoint that its front has no more. A flow to a node's port is only then a front's if its
-/// destination was translated, or nothing was: others are this machine's own, on their way through.
+/// Returns whether a flow leads to a removed endpoint. A flow to a NodePort's port number belongs to the frontend only
+/// if its destination was translated or nothing was. Other flows are just passing through this machine.
 fn is_stale(flow: &Flow, frontends: &BTreeMap<Frontend, &BTreeSet<SocketAddr>>) -> bool {
     if flow.protocol != Protocol::Udp.number() {
         return false;
@@ -120,7 +119,8 @@ fn is_stale(flow: &Flow, frontends: &BTreeMap<Frontend, &BTreeSet<SocketAddr>>) 
 mod tests {
     use super::*;
 
-    /// A flow `client -> asked`, answered by `answers` to `answered`; one front and one endpoint kept.
+    /// `flow` is the original source and destination, then the reply source and destination. The frontend has one
+    /// remaining endpoint.
     fn check(frontend: &str, flow: [&str; 4], stale: bool) {
         let address = |text: &str| text.parse::<SocketAddr>().unwrap();
         let asked = address(frontend);
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn flows_through_this_machine_to_the_same_port_are_not_a_node_ports() {
+    fn transit_flows_to_a_node_port_number_are_kept() {
         let (client, node) = ("10.42.0.9:4000", "192.0.2.1:30053");
         check("0.0.0.0:30053", [client, node, "10.42.0.8:53", "10.42.0.1:4000"], true);
         check("0.0.0.0:30053", [client, node, "10.42.0.7:53", client], false);

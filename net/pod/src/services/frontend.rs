@@ -1,4 +1,4 @@
-//! What clients ask, and what becomes of it: from a Service and its slices to one [`Verdict`] per [`Frontend`]. Pure.
+//! Computes one [`Verdict`] per [`Frontend`] from a Service and its EndpointSlices. Does no I/O.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -8,32 +8,32 @@ use ipnet::IpNet;
 use super::choose::{Candidate, Choice, Policy, Topology, choose};
 use super::objects::{Protocol, Service, ServicePort, Slice};
 
-/// Endpoints of one port that are looked at: marks leave 16 bits for their number.
+/// Maximum endpoints per port. The packet mark has 16 bits for the index.
 pub const ENDPOINTS_LIMIT: usize = 1 << 16;
 
-/// Where a node's proxy takes what was sent to the addresses of Gateways, whatever their ports. One port for all, so that no
-/// Gateway leads to another process of the node, or takes a port from one.
+/// The port on which a node's ingress proxy receives traffic for all Gateway addresses and ports. With a single port, a
+/// Gateway can neither reach another process on the node nor take its port.
 pub const GATEWAY_PORT: u16 = 7445;
 
 /// An address family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Family {
-    /// RFC 791.
+    /// IPv4.
     V4,
-    /// RFC 8200.
+    /// IPv6.
     V6,
 }
 
 impl Family {
-    /// Both.
+    /// Both families.
     pub const ALL: [Self; 2] = [Self::V4, Self::V6];
 
-    /// That of an address.
+    /// Returns the family of an address.
     pub fn of(address: &IpAddr) -> Self {
         if address.is_ipv4() { Self::V4 } else { Self::V6 }
     }
 
-    /// The address that stands for "any of this node's": 0.0.0.0 or ::.
+    /// Returns `0.0.0.0` or `::`, which stands for any of this node's addresses.
     pub fn unspecified(self) -> IpAddr {
         match self {
             Self::V4 => IpAddr::from([0; 4]),
@@ -42,21 +42,21 @@ impl Family {
     }
 }
 
-/// What a client asks: an address (unspecified for a port on every node's addresses), a protocol, a port.
+/// An address, protocol and port that clients connect to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Frontend {
-    /// Where.
+    /// The address. It is unspecified for a NodePort.
     pub address: IpAddr,
-    /// How.
+    /// The transport protocol.
     pub protocol: Protocol,
-    /// Which port.
+    /// The port.
     pub port: u16,
-    /// Only as clients of this node ask it: its own pods and processes.
+    /// Whether the frontend applies only to this node's own pods and processes.
     pub inside: bool,
 }
 
 impl Frontend {
-    /// As everybody asks it.
+    /// Creates a frontend that applies to all clients.
     pub fn new(address: IpAddr, protocol: Protocol, port: u16) -> Self {
         Self { address, protocol, port, inside: false }
     }
@@ -67,38 +67,38 @@ impl Frontend {
     }
 }
 
-/// What becomes of new connections to a front.
+/// What happens to new connections to a frontend.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// They go to one of these; never empty, at most [`ENDPOINTS_LIMIT`].
+    /// Forward them to an endpoint.
     Serve {
-        /// Where to.
+        /// The endpoints. Never empty, and at most [`ENDPOINTS_LIMIT`].
         endpoints: Vec<SocketAddr>,
-        /// How long a client sticks to one of them, in seconds.
+        /// The session affinity timeout in seconds.
         affinity_seconds: Option<u32>,
         /// Whether endpoints see this node's overlay address instead of the client's.
         masquerade: bool,
-        /// The only clients that may, where not all do.
+        /// The allowed client CIDRs. Empty allows all.
         clients: Vec<IpNet>,
     },
-    /// The client is told that nobody serves: TCP reset, ICMP port unreachable.
+    /// Reject them with a TCP reset or ICMP port unreachable.
     Refuse,
-    /// The client hears nothing.
+    /// Drop them silently.
     Drop,
 }
 
-/// One of a Service's addresses and ports, and how clients there are treated.
+/// One address and port of a Service, with its traffic policy.
 struct Door {
     address: IpAddr,
     port: u16,
     policy: Policy,
-    /// It is for clients from outside of the cluster.
+    /// Whether it is for clients outside the cluster.
     outside: bool,
-    /// A load balancer's, which lets only some clients pass.
+    /// Whether it is a load balancer address, to which `loadBalancerSourceRanges` applies.
     balanced: bool,
 }
 
-/// All fronts of a Service.
+/// Returns all frontends of a Service.
 pub fn verdicts(service: &Service, slices: &[&Slice], around: &Topology) -> BTreeMap<Frontend, Verdict> {
     let mut all = BTreeMap::new();
     let families = service.cluster_ips.iter().map(Family::of);
@@ -106,7 +106,7 @@ pub fn verdicts(service: &Service, slices: &[&Slice], around: &Topology) -> BTre
         let candidates = candidates(slices, port, family);
         for door in doors(service, port, family) {
             let frontend = Frontend::new(door.address, port.protocol, door.port);
-            // Whoever is within asks as if there were no balancer before it.
+            // Clients inside the cluster bypass the load balancer and use the `Cluster` policy.
             if door.outside && door.policy == Policy::Local {
                 let inner = Door { policy: Policy::Cluster, outside: false, balanced: false, ..door };
                 let verdict = verdict(service, &candidates, &inner, around);
@@ -120,7 +120,8 @@ pub fn verdicts(service: &Service, slices: &[&Slice], around: &Topology) -> BTre
     all
 }
 
-/// All fronts of a Gateway's Service; `node`: this node's overlay addresses. The proxy sees the client's own address.
+/// Returns all frontends of a Gateway's Service, which lead to the local ingress proxy with the client address
+/// preserved. `node` holds this node's overlay addresses.
 #[must_use]
 pub fn to_proxy(service: &Service, node: &[IpAddr]) -> BTreeMap<Frontend, Verdict> {
     let mut all = BTreeMap::new();
@@ -215,7 +216,7 @@ mod tests {
         }
     }
 
-    /// Fronts as `address/protocol/port -> what`.
+    /// `expect` lists frontends as `address/protocol/port verdict`.
     fn check(service: &Service, slices: &[Slice], expect: &[&str]) {
         let around = Topology { node: "here".into(), ..Topology::default() };
         let slices: Vec<_> = slices.iter().collect();
@@ -247,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateways_addresses_lead_to_the_proxy_of_this_node() {
+    fn gateway_addresses_lead_to_local_proxy() {
         let json = r#"{"metadata":{"labels":{"mesh.dev/gateway":""}},"status":{"loadBalancer":{"ingress":[{"ip":"192.0.2.1"}]}},
             "spec":{"clusterIP":"10.43.0.5","ports":[{"port":22},{"port":53,"protocol":"UDP"}]}}"#;
         let service = Service::read(json.as_bytes()).unwrap().filter(|service| service.is_gateway).unwrap();
@@ -259,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn no_endpoints_are_told_and_none_here_is_silent() {
+    fn rejects_without_endpoints_and_drops_without_local_ones() {
         let single = Service { cluster_ips: vec!["10.43.0.5".parse().unwrap()], ..service() };
         check(&single, &[], &["0.0.0.0/6/30080 Refuse", "10.43.0.5/6/80 Refuse", "10.43.0.5/17/53 Refuse"]);
         let local = Service { external_local: true, ..single.clone() };

@@ -1,5 +1,5 @@
-//! How often nftables' rules were changed, by anybody. Main function: [`generation`].
-//! Spec: `NFT_MSG_GETGEN` in the kernel's `include/uapi/linux/netfilter/nf_tables.h`.
+//! Reads the nftables ruleset generation, which changes with every transaction by any process. See `NFT_MSG_GETGEN` in
+//! the kernel's `include/uapi/linux/netfilter/nf_tables.h`.
 
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 
@@ -10,10 +10,11 @@ const HEADERS: usize = 20;
 const QUESTION: u16 = 10 << 8 | 16;
 const ANSWER: u16 = 10 << 8 | 15;
 
-/// `NFTA_GEN_ID`, the answer's first attribute.
+/// `NFTA_GEN_ID`, the response's first attribute.
 const ID: u16 = 1;
 
-/// A number that changes with every transaction in this thread's network namespace, if the kernel tells. It answers within the call.
+/// Returns the ruleset generation in this thread's network namespace, if available. The kernel responds within the
+/// call.
 pub(super) fn generation() -> Option<u32> {
     let mut question = [0; HEADERS];
     question[..4].copy_from_slice(&(HEADERS as u32).to_ne_bytes());

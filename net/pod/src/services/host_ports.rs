@@ -1,4 +1,4 @@
-//! Ports of the node that lead to one pod. Main type: [`HostPorts`]. Spec: `hostPort` of
+//! Host ports, which forward a node's port to one pod. See `hostPort` in
 //! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#ports>.
 
 use std::collections::BTreeMap;
@@ -9,50 +9,50 @@ use serde::{Deserialize, Serialize};
 use super::frontend::{Family, Frontend, Verdict};
 use super::objects::{Protocol, Unreadable};
 
-/// What a pod wants of its node's ports.
+/// The host ports of one pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostPorts {
     /// The pod's UID.
     pub uid: String,
-    /// Its addresses, one a family.
+    /// The pod's addresses, one per IP family.
     pub addresses: Vec<IpAddr>,
-    /// The ports.
+    /// The port mappings.
     pub ports: Vec<HostPort>,
 }
 
-/// One port.
+/// One host port mapping.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostPort {
-    /// The only address of the node that has it.
+    /// The host IP to bind to, or `None` for all.
     pub address: Option<IpAddr>,
-    /// How it is spoken to.
+    /// The transport protocol.
     pub protocol: Protocol,
-    /// The port of the node.
+    /// The port on the node.
     pub port: u16,
-    /// The pod's.
+    /// The container port.
     pub target: u16,
 }
 
 impl HostPorts {
-    /// Reads what [`HostPorts::write`] wrote.
+    /// Parses the output of [`HostPorts::write`].
     ///
     /// # Errors
-    /// [`Unreadable`].
+    /// Fails if the JSON is malformed.
     pub fn read(json: &[u8]) -> Result<Option<Self>, Unreadable> {
-        serde_json::from_slice(json).map(Some).map_err(|source| Unreadable { kind: "pod's ports", source })
+        serde_json::from_slice(json).map(Some).map_err(|source| Unreadable { kind: "host port list", source })
     }
 
-    /// As the data plane is told.
+    /// Encodes the ports as JSON for the data plane.
     pub fn write(&self) -> Vec<u8> {
         serde_json::to_vec(self).unwrap_or_default()
     }
 
-    /// Whether a port is one of a loopback address.
+    /// Returns whether any port is on a loopback address.
     pub fn is_local(&self) -> bool {
         self.fronts().keys().any(|frontend| frontend.address.is_loopback())
     }
 
-    /// Where clients ask, and who answers.
+    /// Returns the frontends and their verdicts.
     pub(super) fn fronts(&self) -> BTreeMap<Frontend, Verdict> {
         let mut all = BTreeMap::new();
         for (port, pod) in self.ports.iter().flat_map(|port| self.addresses.iter().map(move |pod| (port, pod))) {

@@ -1,5 +1,4 @@
-//! Reads what the kernel holds from the JSON that `nft -j -nn list table` prints (libnftables-json(5)). Pure.
-//! Main type: [`Present`].
+//! Parses the kernel's table from the output of `nft -j -nn list table` (libnftables-json(5)). Does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -8,22 +7,22 @@ use serde_json::Value;
 
 use super::program::Element;
 
-/// Maps that packets fill, not we.
+/// Name prefix of the maps that the packet path fills dynamically.
 const PACKETS_OWN: &str = "affinity";
 
-/// A listing that cannot be understood.
+/// The listing cannot be parsed.
 #[derive(Debug, thiserror::Error)]
-#[error("the listing of the table is not what nft prints elsewhere")]
+#[error("cannot parse the table listing from nft")]
 pub struct UnreadableListing(#[source] serde_json::Error);
 
 /// Chains and elements in the kernel.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Present {
-    /// Names.
+    /// Chain names.
     pub(crate) chains: BTreeSet<String>,
-    /// Names.
+    /// Set names.
     pub(crate) sets: BTreeSet<String>,
-    /// Of all sets that we fill.
+    /// The elements of all sets and maps that mesh fills.
     pub(crate) elements: BTreeSet<Element>,
 }
 
@@ -52,7 +51,7 @@ struct Filled {
 }
 
 impl Present {
-    /// From the program's output.
+    /// Parses nft's output.
     pub(super) fn read(json: &[u8]) -> Result<Self, UnreadableListing> {
         let listing: Listing = serde_json::from_slice(json).map_err(UnreadableListing)?;
         let mut present = Self::default();
@@ -76,7 +75,8 @@ impl Present {
     }
 }
 
-/// An expression as we write it. What we never write becomes something that equals nothing of ours.
+/// Renders an expression in the syntax that mesh writes. An unknown expression becomes text that matches no desired
+/// element.
 fn words(expression: &Value) -> String {
     match expression {
         Value::String(text) => text.clone(),
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_what_nft_prints() {
+    fn parses_nft_listing() {
         let json = br#"{"nftables": [{"metainfo": {"version": "1.0.6"}}, {"table": {"name": "mesh"}},
             {"map": {"name": "slots4", "elem": [[{"concat": ["10.43.0.5", 17, 53, 3]}, {"concat": ["10.42.0.7", 53]}]]}},
             {"map": {"name": "services4", "elem": [[{"concat": ["10.43.0.5", 6, 80]}, {"goto": {"target": "serve4_3"}}]]}},

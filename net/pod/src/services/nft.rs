@@ -1,7 +1,8 @@
-//! Carries batches out by the `nft` program: text on standard input, one transaction a batch. Main type: [`Nft`].
+//! Applies batches by running `nft`, with one transaction per batch on standard input. Operates in the caller's network
+//! namespace.
 //!
-//! At start the kernel's table is compared with what is wanted and changed where it differs, so that a restart breaks no flow;
-//! a table of another release is replaced within one transaction. The table is that of the caller's network namespace.
+//! At startup only the differences from the kernel's table are applied, so that a restart breaks no connection. A table
+//! from another version is replaced in one transaction.
 
 use std::io;
 use std::process::Stdio;
@@ -20,57 +21,57 @@ use super::listing::{Present, UnreadableListing};
 use super::skeleton::{TABLE, listened, version_chain};
 use super::table::Table;
 
-/// One run: 100,000 elements take two seconds.
+/// Timeout for one run. 100,000 elements take two seconds.
 const RUN_LIMIT: Duration = Duration::from_secs(30);
 
-/// Largest listing, in bytes: about 500,000 elements.
+/// Maximum listing size in bytes, about 500,000 elements.
 const LISTING_LIMIT: u64 = 64 << 20;
 
-/// Longest complaint of the program that is read, in bytes. It repeats the line that it did not like.
+/// Maximum stderr output read, in bytes. nft echoes the line that it rejected.
 const COMPLAINT_LIMIT: u64 = 64 << 10;
 
-/// Longest part of it that is told.
+/// Maximum length of the reported error message.
 const TOLD_LIMIT: usize = 300;
 
-/// Why the kernel's table is not what it should be.
+/// An error from running nft.
 #[derive(Debug, thiserror::Error)]
 pub enum NftError {
-    /// It is not installed, or may not run.
-    #[error("the program {program:?} cannot be run: install the package nftables")]
+    /// nft is not installed or cannot be executed.
+    #[error("cannot run {program:?}: install the package nftables")]
     Program {
-        /// What was to run.
+        /// The binary's name.
         program: String,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
     /// Reading or writing failed.
-    #[error("nft cannot be talked to")]
+    #[error("cannot communicate with nft")]
     Talk(#[source] io::Error),
-    /// It refused.
-    #[error("nft refused: {0}")]
+    /// nft exited with an error.
+    #[error("nft failed: {0}")]
     Refused(String),
-    /// It took too long.
-    #[error("nft gave no verdict within {RUN_LIMIT:?}")]
+    /// nft timed out.
+    #[error("nft did not finish within {RUN_LIMIT:?}")]
     Late,
-    /// It said something strange.
+    /// nft's output cannot be parsed.
     #[error(transparent)]
     Listing(#[from] UnreadableListing),
 }
 
-/// How a table came to be in force.
+/// How a table was installed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Installed {
-    /// It was there, but for so many elements.
+    /// It existed, and this many elements were changed.
     Compared(usize),
-    /// It was not, or was another release's.
+    /// It was created, because it was missing or from another version.
     Made,
 }
 
-/// Runs the program.
+/// Runs the `nft` binary.
 #[derive(Clone, Debug)]
 pub struct Nft {
     program: String,
-    /// The chain that was last found to be there, and the generation of the kernel's rules before that.
+    /// The chain that was last found to exist, and the ruleset generation just before that check.
     found: Option<(String, u32)>,
 }
 
@@ -81,10 +82,10 @@ impl Default for Nft {
 }
 
 impl Nft {
-    /// Puts all that a table wants in force, whatever was there. Call after [`Table::batch`].
+    /// Installs the table's full desired state, whatever the kernel has. Call after [`Table::batch`].
     ///
     /// # Errors
-    /// [`NftError`]; nothing has changed then.
+    /// The kernel is unchanged after an [`NftError`].
     pub async fn install(&self, table: &Table) -> Result<Installed, NftError> {
         let (chains, elements) = table.everything();
         let version = version_chain(table.facts());
@@ -103,24 +104,26 @@ impl Nft {
         Ok(Installed::Made)
     }
 
-    /// One change.
+    /// Applies one batch.
     ///
     /// # Errors
-    /// [`NftError`]; nothing has changed then. The table in the kernel may differ from what was thought: install anew.
+    /// The kernel is unchanged after an [`NftError`]. Its table may differ from the expected state, so call
+    /// [`Nft::install`] next.
     pub async fn apply(&self, batch: &Batch) -> Result<(), NftError> {
         let text = batch.text();
         if text.is_empty() { Ok(()) } else { self.run(&text).await.map(drop) }
     }
 
-    /// Whether the table is still that of [`Nft::install`]: others may have flushed all rules. Looks at one empty chain.
+    /// Returns whether the table from [`Nft::install`] still exists, because other software may flush the ruleset.
+    /// Lists only one empty chain.
     ///
     /// # Errors
-    /// [`NftError`].
+    /// See [`NftError`].
     pub async fn is_there(&mut self, table: &Table) -> Result<bool, NftError> {
         self.has_chain(TABLE, &version_chain(table.facts())).await
     }
 
-    /// Whether a table is there and has this chain. The program is run only where any rule has changed since it was.
+    /// Returns whether `table` exists and has `chain`. Runs nft only if the ruleset changed since the last check.
     pub(crate) async fn has_chain(&mut self, table: &str, chain: &str) -> Result<bool, NftError> {
         let place = format!("{table} {chain}");
         let now = generation().map(|generation| (place.clone(), generation));
@@ -133,19 +136,20 @@ impl Nft {
         Ok(is_there)
     }
 
-    /// Whether the kernel can tell that a process listens at a port: it takes a module that some lack.
+    /// Returns whether the kernel can match on listening sockets. This needs a module that some kernels lack.
     pub async fn knows_listeners(&self) -> bool {
         let rule = format!("type filter hook prerouting priority 0;\n{} accept", listened());
         let probe = format!("table inet mesh_probe {{\nchain probe {{\n{rule}\n}}\n}}\n");
-        // Looked at by the kernel, and not put in force.
+        // With `-c` the kernel checks the rule without applying it.
         self.start(&["-c", "-f", "-"], &probe).await.is_ok()
     }
 
-    /// Lets pods' packets through where Docker forwards nothing but its own: adds them to the chain that Docker leaves to
-    /// others (<https://docs.docker.com/engine/network/packet-filtering-firewalls/>). Nothing to do without that chain.
+    /// Allows pod traffic on hosts where Docker drops all other forwarded traffic, by adding rules to the `DOCKER-USER`
+    /// chain. Does nothing without that chain. See
+    /// <https://docs.docker.com/engine/network/packet-filtering-firewalls/>.
     ///
     /// # Errors
-    /// [`NftError`].
+    /// See [`NftError`].
     pub async fn admit_through_docker(&self, table: &Table) -> Result<(), NftError> {
         for range in &table.facts().all_pods {
             let family = header(Family::of(&range.addr()));
@@ -155,7 +159,7 @@ impl Nft {
             for side in ["saddr", "daddr"] {
                 let rule = format!("{family} {side} {}", range.trunc());
                 if !String::from_utf8_lossy(&listing).contains(&rule) {
-                    // With a counter and without a set, iptables can show it as well.
+                    // Use a counter and no set, so that iptables can also display the rule.
                     self.run(&format!("insert rule {} {rule} counter accept\n", place.join(" "))).await?;
                 }
             }
@@ -163,10 +167,10 @@ impl Nft {
         Ok(())
     }
 
-    /// Undoes [`Nft::admit_through_docker`], for a machine that is to be no node any more.
+    /// Undoes [`Nft::admit_through_docker`] when the machine leaves the cluster.
     ///
     /// # Errors
-    /// [`NftError`].
+    /// See [`NftError`].
     pub async fn leave_docker(&self, all_pods: &[IpNet]) -> Result<(), NftError> {
         for range in all_pods {
             let family = header(Family::of(&range.addr()));
@@ -182,22 +186,22 @@ impl Nft {
         Ok(())
     }
 
-    /// Removes the table: Services are served here no more.
+    /// Removes the Services table.
     ///
     /// # Errors
-    /// [`NftError`].
+    /// See [`NftError`].
     pub async fn remove(&self) -> Result<(), NftError> {
         self.run(&format!("table {TABLE}\ndelete table {TABLE}\n")).await.map(drop)
     }
 
-    /// What a table holds; `None` where it is not there.
+    /// Returns a table's contents, or `None` if it does not exist.
     pub(crate) async fn listed(&self, table: &str) -> Result<Option<Present>, NftError> {
         let arguments: Vec<&str> = ["-j", "-nn", "list", "table"].into_iter().chain(table.split(' ')).collect();
         let listing = present(self.start(&arguments, "").await)?;
         Ok(listing.map(|listing| Present::read(&listing)).transpose()?)
     }
 
-    /// Carries out one transaction.
+    /// Runs one transaction.
     pub(crate) async fn run(&self, text: &str) -> Result<Vec<u8>, NftError> {
         self.start(&["-f", "-"], text).await
     }
@@ -226,13 +230,14 @@ impl Nft {
     }
 }
 
-/// Whether a listed rule is one that lets these pods' packets through; counters stand in the middle of it.
+/// Returns whether a listed rule is the one that allows this pod CIDR. The listing has counter values in the middle of
+/// the rule.
 fn is_admission(rule: &str, family: &str, pods: &IpNet) -> bool {
     let ours = |side: &str| rule.trim_start().starts_with(&format!("{family} {side} {} counter ", pods.trunc()));
     (ours("saddr") || ours("daddr")) && rule.contains(" accept ")
 }
 
-/// `None` where what was asked for is not there.
+/// Maps nft's "not found" error to `None`.
 fn present<T>(listing: Result<T, NftError>) -> Result<Option<T>, NftError> {
     match listing {
         Ok(listing) => Ok(Some(listing)),
@@ -246,15 +251,15 @@ async fn take(from: Option<impl AsyncRead + Unpin>, limit: u64) -> io::Result<Ve
     if let Some(from) = from {
         let mut from = from;
         (&mut from).take(limit).read_to_end(&mut bytes).await?;
-        // What is over the limit is read as well, so that the program ends.
+        // Drain the rest so that nft can exit.
         tokio::io::copy(&mut from, &mut tokio::io::sink()).await?;
     }
     Ok(bytes)
 }
 
-/// The first line, which names what is wrong.
+/// Returns the first line of stderr, which describes the error.
 fn told(complaint: &[u8]) -> String {
     let text = String::from_utf8_lossy(complaint);
-    let line = text.lines().find(|line| !line.trim().is_empty()).unwrap_or("without a word");
+    let line = text.lines().find(|line| !line.trim().is_empty()).unwrap_or("no error output");
     line.chars().take(TOLD_LIMIT).collect()
 }

@@ -1,8 +1,9 @@
-//! What the data plane reads of Services and EndpointSlices: their fields that decide where packets go.
-//! Main types: [`Service`], [`Slice`]. Spec: <https://kubernetes.io/docs/reference/networking/virtual-ips/>.
+//! The fields of Services and EndpointSlices that the data plane uses. See
+//! <https://kubernetes.io/docs/reference/networking/virtual-ips/>.
 //!
-//! Left out: addresses of type FQDN, and every address of an endpoint but its first (the API says that all are alike).
-//! `externalIPs` are served where they are told: who feeds this leaves them out unless they are allowed (CVE-2020-8554).
+//! FQDN endpoints are ignored. Only an endpoint's first address is used, because the API defines them as
+//! interchangeable. `externalIPs` are served if present. The control process strips them unless they are allowed
+//! (CVE-2020-8554).
 
 mod raw;
 
@@ -15,10 +16,10 @@ use serde::{Deserialize, Serialize};
 /// `spec.clusterIP` of a headless Service.
 const NO_ADDRESS: &str = "None";
 
-/// How long a client sticks to an endpoint unless the Service says (upstream's default), in seconds.
+/// Upstream's default session affinity timeout, in seconds.
 const AFFINITY_SECONDS: u32 = 10_800;
 
-/// Transport protocols that Services know, by their IP protocol number.
+/// The transport protocols of Services, with their IP protocol numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 #[repr(u8)]
@@ -33,7 +34,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// Its number in an IP header.
+    /// Returns the IP protocol number.
     pub fn number(self) -> u8 {
         self as u8
     }
@@ -49,7 +50,7 @@ pub struct ObjectKey {
 }
 
 impl ObjectKey {
-    /// From its parts.
+    /// Creates a key.
     pub fn new(namespace: &str, name: &str) -> Self {
         Self { namespace: namespace.into(), name: name.into() }
     }
@@ -61,9 +62,9 @@ impl fmt::Display for ObjectKey {
     }
 }
 
-/// Bytes that are no such object.
+/// An object's JSON cannot be parsed.
 #[derive(Debug, thiserror::Error)]
-#[error("not a readable {kind}")]
+#[error("cannot parse {kind}")]
 pub struct Unreadable {
     pub(crate) kind: &'static str,
     pub(crate) source: serde_json::Error,
@@ -73,76 +74,76 @@ pub struct Unreadable {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ServicePort {
-    /// Its name, empty where there is only one.
+    /// The port's name. May be empty if it is the only port.
     pub name: String,
-    /// How it is spoken to.
+    /// The transport protocol.
     pub protocol: Protocol,
-    /// Its number on the Service's own addresses.
+    /// The port on the Service's addresses.
     pub port: u16,
-    /// Its number on every node's addresses; 0 where it has none.
+    /// The NodePort, or 0 if it has none.
     pub node_port: u16,
 }
 
 /// A Service that has virtual addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Service {
-    /// Its own addresses, one a family.
+    /// The cluster IPs, one per IP family.
     pub cluster_ips: Vec<IpAddr>,
-    /// Addresses that a load balancer gave it.
+    /// The load balancer addresses.
     pub balancer_ips: Vec<IpAddr>,
-    /// The only clients that may ask there; none where all may.
+    /// `loadBalancerSourceRanges`. Empty allows all clients.
     pub balancer_clients: Vec<IpNet>,
-    /// Addresses that its author gave it.
+    /// `externalIPs`.
     pub external_ips: Vec<IpAddr>,
-    /// Where load balancers ask whether this node has an endpoint; 0 where none does.
+    /// `healthCheckNodePort`, or 0 if it has none.
     pub health_port: u16,
-    /// What it serves.
+    /// The Service's ports.
     pub ports: Vec<ServicePort>,
-    /// How long a client sticks to an endpoint, in seconds.
+    /// The session affinity timeout in seconds.
     pub affinity_seconds: Option<u32>,
-    /// `internalTrafficPolicy: Local`: clients within the cluster get endpoints of their own node only.
+    /// `internalTrafficPolicy: Local`: clients in the cluster use only endpoints on their own node.
     pub internal_local: bool,
-    /// `externalTrafficPolicy: Local`: clients from outside get endpoints of the node that they asked only.
+    /// `externalTrafficPolicy: Local`: external clients use only endpoints on the node that they connect to.
     pub external_local: bool,
-    /// It holds the addresses of a Gateway: they lead to the proxy of the node that is asked.
+    /// Whether the Service holds a Gateway's addresses, which lead to the receiving node's ingress proxy.
     pub is_gateway: bool,
 }
 
-/// One port of a slice's endpoints.
+/// One port of an EndpointSlice.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SlicePort {
     /// The Service port's name.
     pub name: Option<String>,
-    /// How it is spoken to.
+    /// The transport protocol.
     pub protocol: Option<Protocol>,
-    /// Its number.
+    /// The port number.
     pub port: Option<u16>,
 }
 
 /// One endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// Where it is.
+    /// The endpoint's address.
     pub address: IpAddr,
-    /// Wants new connections.
+    /// Whether it should receive new connections.
     pub ready: bool,
-    /// Answers, although it may be about to end.
+    /// Whether it can serve, even if it is terminating.
     pub serving: bool,
-    /// Is about to end.
+    /// Whether it is terminating.
     pub terminating: bool,
     /// The node it is on.
     pub node: Option<String>,
-    /// Zones that should use it; none where all may.
+    /// Zone hints. Empty if there are none.
     pub zones: Vec<String>,
-    /// Nodes that should use it; none where all may.
+    /// Node hints. Empty if there are none.
     pub nodes: Vec<String>,
 }
 
-/// Endpoints of one Service in one family.
+/// An EndpointSlice: endpoints of one Service in one IP family.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Slice {
-    /// The Service's name, in the slice's own namespace.
+    /// The name of the Service, in the same namespace.
     pub service: String,
     /// Ports of all its endpoints.
     pub ports: Vec<SlicePort>,
@@ -151,10 +152,10 @@ pub struct Slice {
 }
 
 impl Service {
-    /// Reads an object; `None` where it has no virtual address or another proxy serves it.
+    /// Parses a Service. Returns `None` if it has no virtual address or another proxy serves it.
     ///
     /// # Errors
-    /// [`Unreadable`].
+    /// Fails if the JSON is malformed.
     pub fn read(json: &[u8]) -> Result<Option<Self>, Unreadable> {
         let raw: RawService = serde_json::from_slice(json).map_err(|source| Unreadable { kind: "Service", source })?;
         let spec = raw.spec;
@@ -170,7 +171,7 @@ impl Service {
         let balanced = raw.status.load_balancer.ingress.into_iter();
         Ok(Some(Self {
             cluster_ips: own.iter().filter_map(|ip| ip.parse().ok()).collect(),
-            // `Proxy`: the balancer's packets do not carry the Service's address.
+            // In `Proxy` mode, the load balancer's packets are not addressed to this IP.
             balancer_ips: balanced
                 .filter(|ingress| ingress.ip_mode.as_deref() != Some("Proxy"))
                 .filter_map(|ingress| ingress.ip?.parse().ok())
@@ -192,19 +193,19 @@ impl Service {
 }
 
 impl Slice {
-    /// Reads an object; `None` where it belongs to no Service that is served here.
+    /// Parses an EndpointSlice. Returns `None` if its Service is not served by this proxy.
     ///
     /// # Errors
-    /// [`Unreadable`].
+    /// Fails if the JSON is malformed.
     pub fn read(json: &[u8]) -> Result<Option<Self>, Unreadable> {
         let raw = RawSlice::read(json)?;
         Ok(Some(raw).filter(|raw| !raw.metadata.is_anothers()).and_then(Self::of))
     }
 
-    /// The same for who asks endpoints themselves: headless Services have some, too.
+    /// Like [`Slice::read`], but includes headless Services, for callers that connect to endpoints directly.
     ///
     /// # Errors
-    /// [`Unreadable`].
+    /// Fails if the JSON is malformed.
     pub fn read_any(json: &[u8]) -> Result<Option<Self>, Unreadable> {
         RawSlice::read(json).map(Self::of)
     }
@@ -228,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_without_virtual_addresses_is_nobodys_here() {
+    fn ignores_service_without_virtual_address() {
         let with = |spec: serde_json::Value| service(serde_json::json!({ "metadata": {}, "spec": spec }));
         assert_eq!(with(serde_json::json!({ "clusterIP": "None" })), None);
         assert_eq!(with(serde_json::json!({ "type": "ExternalName", "externalName": "a.b" })), None);
@@ -239,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_is_read_with_upstreams_defaults() {
+    fn applies_upstream_service_defaults() {
         let read = service(serde_json::json!({
             "spec": {
                 "clusterIP": "10.43.0.5", "clusterIPs": ["10.43.0.5", "fd00::5"], "sessionAffinity": "ClientIP",
@@ -255,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_slice_leaves_out_means_ready() {
+    fn unset_conditions_mean_ready() {
         let json = serde_json::json!({
             "metadata": { "labels": { "kubernetes.io/service-name": "web" } }, "addressType": "IPv4", "ports": [{ "port": 8080 }],
             "endpoints": [
@@ -270,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn slices_without_a_service_or_without_addresses_are_left_alone() {
+    fn ignores_slices_without_service_or_addresses() {
         for labels in [
             serde_json::json!({}),
             serde_json::json!({ "kubernetes.io/service-name": "web", "service.kubernetes.io/headless": "" }),

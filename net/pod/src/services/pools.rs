@@ -1,4 +1,4 @@
-//! Addresses that this cluster gives to load balancers: those it answers for. Main type: [`Pools`].
+//! The address pools from which this cluster assigns and announces load balancer addresses.
 
 use std::net::IpAddr;
 
@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 use super::frontend::Family;
 use super::objects::Unreadable;
 
-/// Ranges from a first to a last address, in order and apart from each other.
+/// Sorted, non-overlapping, inclusive address ranges.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pools {
     ranges: Vec<(IpAddr, IpAddr)>,
 }
 
 impl Pools {
-    /// Of ranges in any order, which may overlap.
+    /// Sorts the ranges and merges those that overlap.
     pub fn new(mut ranges: Vec<(IpAddr, IpAddr)>) -> Self {
         ranges.sort();
         let mut apart: Vec<(IpAddr, IpAddr)> = Vec::new();
@@ -27,31 +27,31 @@ impl Pools {
         Self { ranges: apart }
     }
 
-    /// Reads what [`Pools::write`] wrote.
+    /// Parses the output of [`Pools::write`].
     ///
     /// # Errors
-    /// [`Unreadable`].
+    /// Fails if the JSON is malformed.
     pub fn read(json: &[u8]) -> Result<Self, Unreadable> {
         serde_json::from_slice(json).map_err(|source| Unreadable { kind: "list of pools", source })
     }
 
-    /// As the data plane is told.
+    /// Encodes the pools as JSON for the data plane.
     pub fn write(&self) -> Vec<u8> {
         serde_json::to_vec(self).unwrap_or_default()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no ranges.
     pub fn is_empty(&self) -> bool {
         self.ranges.is_empty()
     }
 
-    /// Whether an address is one of them.
+    /// Returns whether `address` is in a pool.
     pub fn contains(&self, address: IpAddr) -> bool {
-        // Both ends are of one family, and all of IPv4 comes before all of IPv6.
+        // Both ends of a range have the same family, and all IPv4 addresses sort before IPv6.
         self.ranges.iter().any(|(first, last)| *first <= address && address <= *last)
     }
 
-    /// A set of this family's, as nft writes it; `None` where there is none.
+    /// Renders this family's ranges as an nft set, or returns `None` if there are none.
     pub(super) fn set(&self, family: Family) -> Option<String> {
         let ours = self.ranges.iter().filter(|(first, _)| Family::of(first) == family);
         let words = ours.map(|(first, last)| if first == last { first.to_string() } else { format!("{first}-{last}") });
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_that_overlap_are_one() {
+    fn merges_overlapping_ranges() {
         let range = |first: &str, last: &str| (first.parse().unwrap(), last.parse().unwrap());
         let pools = Pools::new(vec![
             range("fd00::1", "fd00::1"),

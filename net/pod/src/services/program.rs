@@ -1,8 +1,8 @@
-//! What the kernel holds for one front: elements of a few maps, and a chain that is shared by all fronts with as many
-//! endpoints. Pure. Main type: [`Program`].
+//! The kernel objects of one frontend: elements in a few maps, and a chain that all frontends with the same endpoint
+//! count share. Does no I/O.
 //!
-//! An endpoint keeps its slot while it serves; the last one moves into a hole. So one endpoint that comes or goes
-//! changes two or three elements, however many there are.
+//! An endpoint keeps its slot while it serves, and the last endpoint fills a freed slot. Adding or removing one
+//! endpoint therefore changes two or three elements, however many endpoints there are.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -14,49 +14,50 @@ use super::frontend::{Family, Frontend, Verdict};
 /// Offset basis and prime of FNV-1a, 32 bits (draft-eastlake-fnv).
 const FNV: (u32, u32) = (0x811c_9dc5, 0x0100_0193);
 
-/// An element of a set, or of a map where it has data. Ordered by set, then key.
+/// An element of a set, or of a map if it has data. Ordered by set, then key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Element {
     /// The set's name.
     pub(crate) set: String,
-    /// As `nft -nn` writes it.
+    /// The key, as `nft -nn` prints it.
     pub(crate) key: String,
-    /// Likewise; empty in sets.
+    /// The value, in the same syntax. Empty for sets.
     pub(crate) data: String,
 }
 
 impl Element {
-    /// Of the set that this family has.
+    /// Creates an element in this IP family's variant of `set`.
     pub(crate) fn new(set: &str, family: Family, key: String, data: String) -> Self {
         Self { set: format!("{set}{}", digit(family)), key, data }
     }
 }
 
-/// What is installed for a front.
+/// The installed state of a frontend.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Program {
-    /// Where to, by slot; empty where nobody serves.
+    /// The endpoints by slot. Empty if there are none.
     slots: Vec<Slot>,
     /// As in [`Verdict::Serve`].
     affinity_seconds: Option<u32>,
     masquerade: bool,
-    /// Keeps all but some clients out.
+    /// Restricts the allowed clients.
     fence: Option<Fence>,
-    /// Nobody serves, and nobody is told.
+    /// Without endpoints, drop packets instead of rejecting them.
     silent: bool,
-    /// The address is a load balancer's.
+    /// Whether the address is a load balancer address.
     balanced: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Slot {
     endpoint: SocketAddr,
-    /// What sticky clients remember: steady while the endpoint serves, and most often the same after a restart.
+    /// The ID stored for session affinity. It is stable while the endpoint serves, and usually the same after a
+    /// restart.
     id: u16,
 }
 
 impl Program {
-    /// What is to be installed, given what is.
+    /// Computes the next state from the installed one.
     pub(super) fn next(before: Option<&Self>, verdict: &Verdict, balanced: bool) -> Self {
         let (endpoints, affinity_seconds, masquerade, clients) = match verdict {
             Verdict::Serve { endpoints, affinity_seconds, masquerade, clients } => {
@@ -67,7 +68,7 @@ impl Program {
         let mut slots = before.map(|program| program.slots.clone()).unwrap_or_default();
         let mut at = 0;
         while at < slots.len() {
-            // `endpoints` is sorted, as chosen.
+            // Endpoint selection returns `endpoints` sorted.
             match endpoints.binary_search(&slots[at].endpoint) {
                 Ok(_) => at += 1,
                 Err(_) => drop(slots.swap_remove(at)),
@@ -82,17 +83,17 @@ impl Program {
         Self { slots, affinity_seconds, masquerade, fence, silent: *verdict == Verdict::Drop, balanced }
     }
 
-    /// Where connections may go, by slot.
+    /// Iterates over the endpoints in slot order.
     pub(super) fn endpoints(&self) -> impl Iterator<Item = SocketAddr> {
         self.slots.iter().map(|slot| slot.endpoint)
     }
 
-    /// The chains that it needs.
+    /// Returns the chains that the frontend needs.
     pub(super) fn chains(&self, frontend: &Frontend) -> impl Iterator<Item = Chain> {
         self.serve(frontend).map(Chain::Serve).into_iter().chain(self.fence.clone().map(Chain::Fence))
     }
 
-    /// The chain that chooses an endpoint; none where nobody serves.
+    /// Returns the chain that selects an endpoint, or `None` without endpoints.
     fn serve(&self, frontend: &Frontend) -> Option<Serve> {
         (!self.slots.is_empty()).then(|| Serve {
             family: Family::of(&frontend.address),
@@ -104,7 +105,7 @@ impl Program {
         })
     }
 
-    /// Its elements.
+    /// Returns the frontend's set and map elements.
     pub(super) fn elements(&self, frontend: &Frontend) -> Vec<Element> {
         let family = Family::of(&frontend.address);
         let key = format!("{} . {} . {}", frontend.address, frontend.protocol.number(), frontend.port);
@@ -136,7 +137,7 @@ impl Program {
         all
     }
 
-    /// How many elements it has.
+    /// Returns the number of elements.
     pub(super) fn size(&self, frontend: &Frontend) -> usize {
         let remembered = self.affinity_seconds.is_some() && remembers(Family::of(&frontend.address));
         let besides =
@@ -148,7 +149,7 @@ impl Program {
         self.balanced && !frontend.inside
     }
 
-    /// Addresses that the kernel has to know beside the elements: see [`Shared`].
+    /// Returns the elements that this frontend may share with others.
     pub(super) fn shared(&self, frontend: &Frontend, is_own_pod: impl Fn(&IpAddr) -> bool) -> Vec<Shared> {
         let own = (!frontend.is_node_port()).then_some(Shared::Service(frontend.address));
         let pods = self.endpoints().map(|endpoint| endpoint.ip()).filter(is_own_pod).map(Shared::OwnPod);
@@ -156,12 +157,12 @@ impl Program {
     }
 }
 
-/// An element that several fronts want.
+/// An element that several frontends may need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Shared {
-    /// An address of a Service: its other ports are refused.
+    /// A Service address, whose other ports are rejected.
     Service(IpAddr),
-    /// A pod of this node that serves: it may reach itself through a Service.
+    /// A local endpoint, which may reach itself through a Service (hairpin).
     OwnPod(IpAddr),
 }
 
@@ -182,7 +183,7 @@ fn fence(family: Family, clients: &[IpNet]) -> Fence {
     Fence { family, ranges }
 }
 
-/// The endpoint's hash, or the next number that is free. There are as many as slots at most.
+/// Returns the endpoint's hash, or the next free ID after it. There are never more endpoints than IDs.
 fn free_id(slots: &[Slot], endpoint: &SocketAddr) -> u16 {
     let text = endpoint.to_string();
     let hash = text.bytes().fold(FNV.0, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(FNV.1));
@@ -212,7 +213,7 @@ mod tests {
         Verdict::Serve { endpoints, affinity_seconds, masquerade: false, clients: Vec::new() }
     }
 
-    /// Last numbers of the endpoints by slot, after these answers one after another.
+    /// Applies the endpoint lists in order, then checks the last octet of each slot's endpoint.
     fn check(verdicts: &[&[u8]], expect: &[u8]) {
         let mut program = None;
         for hosts in verdicts {
@@ -226,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_keep_their_slots_and_the_last_fills_a_hole() {
+    fn endpoints_keep_slots_and_last_fills_gap() {
         check(&[&[1, 2, 3]], &[1, 2, 3]);
         check(&[&[1, 2, 3], &[2, 3]], &[3, 2]);
         check(&[&[2, 3], &[1, 2, 3]], &[2, 3, 1]);
@@ -255,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn sticky_endpoints_are_remembered_by_a_number_that_survives_a_restart() {
+    fn affinity_ids_survive_restart() {
         let first = next(None, &serve(&[1, 2, 3], Some(60)));
         let grown = next(Some(&next(Some(&first), &serve(&[3], Some(60)))), &serve(&[1, 3], Some(60)));
         let fresh = next(None, &serve(&[1, 3], Some(60)));

@@ -1,4 +1,4 @@
-//! Keeps the kernel equal to a [`Table`]: carries its changes out, and starts over where one fails. Main type: [`Proxy`].
+//! Keeps the kernel in sync with a [`Table`]. Applies changes incrementally and does a full resync after a failure.
 
 use std::time::Instant;
 
@@ -8,26 +8,26 @@ use super::conntrack::Conntrack;
 use super::nft::{Installed, Nft, NftError};
 use super::table::Table;
 
-/// See the file's head.
+/// Applies the Services table to the kernel.
 #[derive(Debug)]
 pub struct Proxy {
-    /// What is wanted. Change it, then call [`Proxy::sync`].
+    /// The desired state. Call [`Proxy::sync`] after changing it.
     pub table: Table,
     nft: Nft,
-    /// Whether the kernel holds what the table thinks.
+    /// Whether the kernel is known to match the last batch.
     known: bool,
 }
 
 impl Proxy {
-    /// Nothing is touched before the first [`Proxy::sync`].
+    /// Creates a proxy. The kernel is not changed until the first [`Proxy::sync`].
     pub fn new(table: Table, nft: Nft) -> Self {
         Self { table, nft, known: false }
     }
 
-    /// Puts what changed in force; returns how many elements that were.
+    /// Applies pending changes and returns the number of changed elements.
     ///
     /// # Errors
-    /// [`NftError`]; the next call compares all and tries again.
+    /// After an [`NftError`], the next call does a full resync.
     pub async fn sync(&mut self) -> Result<usize, NftError> {
         let started = Instant::now();
         let batch = self.table.batch();
@@ -41,13 +41,13 @@ impl Proxy {
         } else {
             let changed = match self.nft.install(&self.table).await? {
                 Installed::Made => {
-                    info!(services = self.table.services(), "made the table of Services");
+                    info!(services = self.table.services(), "created the Services table");
                     self.table.everything().1.len()
                 }
                 Installed::Compared(changed) => changed,
             };
             if let Err(error) = self.nft.admit_through_docker(&self.table).await {
-                warn!(%error, "pods' packets are not let through Docker's rules");
+                warn!(%error, "cannot allow pod traffic in Docker's firewall rules");
             }
             changed
         };
@@ -57,30 +57,31 @@ impl Proxy {
             let forgotten = tokio::task::spawn_blocking(move || Conntrack::open()?.forget(&withdrawn)).await;
             match forgotten.map_err(std::io::Error::other).flatten() {
                 Ok(0) => {}
-                Ok(flows) => debug!(flows, "UDP flows to endpoints that serve no more are forgotten"),
-                Err(error) => warn!(%error, "UDP flows to withdrawn endpoints were not forgotten"),
+                Ok(flows) => debug!(flows, "deleted the conntrack entries of removed UDP endpoints"),
+                Err(error) => warn!(%error, "cannot delete the conntrack entries of removed UDP endpoints"),
             }
         }
-        debug!(changed, "Services in force after {:?}", started.elapsed());
+        debug!(changed, "Services applied in {:?}", started.elapsed());
         Ok(changed)
     }
 
-    /// Looks whether the table is still in the kernel: others may have flushed all rules. The next [`Proxy::sync`] puts it back.
+    /// Checks that the table still exists, because other software may flush the ruleset. The next [`Proxy::sync`]
+    /// restores it.
     ///
     /// # Errors
-    /// [`NftError`].
+    /// See [`NftError`].
     pub async fn look(&mut self) -> Result<(), NftError> {
         if self.known && !self.nft.is_there(&self.table).await? {
-            warn!("the table of Services was taken out of the kernel and is put back");
+            warn!("the Services table was removed from the kernel; restoring it");
             self.known = false;
         }
         Ok(())
     }
 
-    /// Serves no Service any more.
+    /// Removes the table, which stops serving all Services.
     ///
     /// # Errors
-    /// [`NftError`].
+    /// See [`NftError`].
     pub async fn remove(&mut self) -> Result<(), NftError> {
         self.known = false;
         self.nft.remove().await

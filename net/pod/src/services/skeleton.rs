@@ -1,8 +1,8 @@
-//! The table's fixed part: maps, hooks, what is refused, and which packets leave under the overlay address. Pure.
-//! Main type: [`Facts`]. Spec: <https://wiki.nftables.org>, nft(8).
+//! The static part of the Services table: maps, hooks, reject rules and source NAT rules. Does no I/O. See
+//! <https://wiki.nftables.org> and nft(8).
 //!
-//! Hooks: refuse before translation (a front without endpoints), translate, refuse after it (what is still
-//! addressed to a Service has no such port), and translate the source on the way out.
+//! The hooks run in this order: reject frontends without endpoints, apply DNAT, reject packets that are still addressed
+//! to a Service (it has no such port), and apply SNAT on the way out.
 
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -17,32 +17,32 @@ use net_cluster::key::sha256;
 /// The table, in the node's own network namespace.
 pub(super) const TABLE: &str = "inet mesh";
 
-/// Clients that are remembered for session affinity, each family. About 200 bytes each.
+/// Maximum session affinity entries per IP family. Each takes about 200 bytes.
 const STICKY_CLIENTS_LIMIT: usize = 1 << 17;
 
-/// Half of a mark that tells what it means.
+/// Selects the half of a packet mark that gives its meaning.
 const MARK_MASK: u32 = 0xffff_0000;
 
-/// Mark (`SO_MARK`) of the sockets of this node's own proxy, which has every port that no load balancer has: the one process that
-/// yields them.
+/// The `SO_MARK` of the local ingress proxy's sockets. The proxy is the only process whose ports a load balancer may
+/// take over.
 pub const PROXY_MARK: u32 = 0x4d48_0000;
 
-/// What does not change while a node lives.
+/// The node's network configuration, from which the static parts of the nftables tables are built.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
-    /// Addresses of this node's pods, a range a family.
+    /// This node's pod CIDRs, one per IP family.
     pub own_pods: Vec<IpNet>,
-    /// Addresses of all nodes' pods.
+    /// The cluster's pod CIDRs.
     pub all_pods: Vec<IpNet>,
-    /// Addresses of Services.
+    /// The Service CIDRs.
     pub services: Vec<IpNet>,
-    /// This node's overlay addresses, one a family.
+    /// This node's overlay addresses, one per IP family.
     pub overlay: Vec<IpAddr>,
-    /// Service addresses that this node answers itself: the cluster's DNS.
+    /// Service addresses that this node serves itself: the cluster DNS.
     pub own_services: Vec<IpAddr>,
-    /// Addresses that load balancers have here.
+    /// The load balancer address pools.
     pub pools: Pools,
-    /// Whether the kernel can tell that a process listens at a port ([`super::Nft::knows_listeners`]).
+    /// Whether the kernel can match on listening sockets ([`super::Nft::supports_socket_match`]).
     pub knows_listeners: bool,
 }
 
@@ -52,7 +52,7 @@ impl Facts {
     }
 }
 
-/// Names the fixed part, so that a table made by an older release or with other facts is told apart.
+/// Returns a chain name that hashes the static part, to detect a table from another version or configuration.
 pub(super) fn version_chain(facts: &Facts) -> String {
     let chain = |(family, affinity_seconds)| Serve {
         family,
@@ -69,7 +69,7 @@ pub(super) fn version_chain(facts: &Facts) -> String {
     digest.iter().take(8).fold("version_".to_owned(), |name, byte| name + &format!("{byte:02x}"))
 }
 
-/// The fixed part, for an empty table.
+/// Renders the static part for an empty table.
 pub(super) fn text(facts: &Facts) -> String {
     let mut out = String::new();
     for family in Family::ALL {
@@ -110,9 +110,10 @@ pub(super) fn text(facts: &Facts) -> String {
     chain(&mut out, "unserved", "", unserved);
     for (hook, word) in [("prerouting", "incoming"), ("output", "own")] {
         let at = |kind: &str, priority: i32| format!("type {kind} hook {hook} priority {priority}; policy accept;");
-        // Pods' links take packets for loopback addresses where a pod's port is one of those: no others come in by that.
+        // A pod link has `route_localnet` set if the pod has a loopback host port. Drop other traffic to loopback
+        // addresses.
         let strangers = (hook == "prerouting").then_some("iifname != lo ip daddr 127.0.0.0/8 drop");
-        // What a process of this machine sends has a socket, if not the one that is asked for.
+        // Skip the socket match on output, where it would find the sender's socket instead of the listener.
         let owned: Vec<String> =
             if hook == "prerouting" { both(&|family| listeners(facts, family)) } else { Vec::new() };
         let rules = |own: Vec<String>, last: &str| [owned.clone(), own, vec![last.to_owned()]].concat();
@@ -158,7 +159,7 @@ fn sets(out: &mut String, family: Family) {
     }
 }
 
-/// Looks the packet up, first as asked, then as a port of this node. Ports of loopback addresses are nobody's.
+/// Looks up the packet by its destination, then as a NodePort. Loopback addresses have no NodePorts.
 fn lookups(family: Family, map: &str) -> Vec<String> {
     let loopback = match family {
         Family::V4 => "ip daddr != 127.0.0.0/8",
@@ -178,13 +179,13 @@ fn left_over(facts: &Facts, family: Family) -> Vec<String> {
     services.into_iter().chain(balancers).collect()
 }
 
-/// Packets for a load balancer's address that is in use.
+/// Matches packets for a load balancer address that is in use.
 fn in_pools(facts: &Facts, family: Family) -> Option<String> {
     let (ip, digit) = (header(family), digit(family));
     Some(format!("{ip} daddr {} {ip} daddr @addresses{digit}", facts.pools.set(family)?))
 }
 
-/// Whoever looks whether a load balancer's address is there is answered by this machine.
+/// Makes this machine answer pings to load balancer addresses.
 fn echoes(facts: &Facts, family: Family) -> Vec<String> {
     let kind = match family {
         Family::V4 => "icmp type echo-request",
@@ -193,21 +194,21 @@ fn echoes(facts: &Facts, family: Family) -> Vec<String> {
     in_pools(facts, family).map(|those| format!("{kind} {those} redirect")).into_iter().collect()
 }
 
-/// Where nodes lend their own addresses to load balancers, a port at which a process of this machine listens stays its own:
-/// nobody is to lock himself out. The proxy's is the load balancer's: see [`PROXY_MARK`].
+/// If a load balancer uses the node's own address, a port with a local listener stays with that listener, so that
+/// administrators cannot lock themselves out. The ingress proxy is the exception. See [`PROXY_MARK`].
 fn listeners(facts: &Facts, family: Family) -> Vec<String> {
     let front = front_of(family, false);
     let rule = format!("{front} @balanced{} fib daddr type local {} accept", digit(family), listened());
     if facts.knows_listeners { vec![rule] } else { Vec::new() }
 }
 
-/// Matches packets for a port at which a process listens, but for the proxy.
+/// Matches packets for a port on which a process other than the ingress proxy listens.
 pub(super) fn listened() -> String {
     format!("socket transparent {{ 0, 1 }} socket mark != {PROXY_MARK}")
 }
 
-/// Rules for sources, in order: asked for by a node port, of a pod or of anybody else; a pod that reached itself; others than pods
-/// towards pods; pods towards the world.
+/// Returns the SNAT rules, in order: NodePort traffic to pods and to other destinations, hairpin traffic, non-pod
+/// traffic to pods, and pod traffic that leaves the cluster.
 fn sources(facts: &Facts, family: Family) -> Vec<String> {
     let (ip, digit) = (header(family), digit(family));
     let overlay = facts.overlay.iter().find(|one| Family::of(one) == family);
@@ -222,7 +223,7 @@ fn sources(facts: &Facts, family: Family) -> Vec<String> {
         Family::V6 => "meta nfproto ipv6",
     };
     vec![
-        // This node's pods are answered by way of it in any case, and policies ask who they are.
+        // Replies to local pods pass through this node anyway, and network policies need their real address.
         format!(
             "{family_of} meta mark & {MARK_MASK} == {MASQUERADE_MARK} {ip} saddr != {own} {ip} daddr {all} {translate}"
         ),

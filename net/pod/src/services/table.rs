@@ -1,8 +1,7 @@
-//! The whole of what this node wants the kernel to do for Services, kept up to date change by change. Pure.
-//! Main type: [`Table`].
+//! The desired state of this node's Services table, updated incrementally. Does no I/O.
 //!
-//! A change marks its Service; [`Table::batch`] looks at the marked ones only and returns the difference. What two Services
-//! claim at once (one is on its way out) belongs to the first by name until the other lets go.
+//! A change marks its Service as dirty. [`Table::batch`] recomputes only dirty Services and returns the difference. If
+//! two Services claim the same frontend, for example while one is being deleted, the first by name owns it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -17,19 +16,19 @@ use super::program::{Element, Program, Shared};
 use super::skeleton::Facts;
 use crate::announce::Wanted;
 
-/// Where clients ask for names.
+/// The standard DNS port.
 const DNS_PORT: u16 = 53;
 
-/// Who wants fronts.
+/// The owner of a frontend.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
-    /// The node itself: for its DNS, where the usual port is somebody else's.
+    /// The node itself, for cluster DNS when another process has the standard port.
     Node,
     Service(ObjectKey),
     Pod(ObjectKey),
 }
 
-/// See the file's head.
+/// The desired frontends for Services, host ports and cluster DNS.
 #[derive(Debug)]
 pub struct Table {
     facts: Facts,
@@ -38,7 +37,7 @@ pub struct Table {
     slices: BTreeMap<ObjectKey, Slice>,
     slices_of: BTreeMap<ObjectKey, BTreeSet<ObjectKey>>,
     pods: BTreeMap<ObjectKey, HostPorts>,
-    /// Where names are answered instead of the usual port.
+    /// The DNS server's port, if it is not the standard one.
     dns_port: Option<u16>,
     changed: BTreeSet<Owner>,
     wanted: BTreeMap<Owner, BTreeMap<Frontend, Verdict>>,
@@ -49,7 +48,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// Knows no Service yet.
+    /// Creates a table without Services.
     pub fn new(facts: Facts, around: Topology) -> Self {
         Self {
             facts,
@@ -68,7 +67,7 @@ impl Table {
         }
     }
 
-    /// A Service as it is now; `None` where it is gone.
+    /// Sets a Service, or removes it with `None`.
     pub fn set_service(&mut self, key: ObjectKey, service: Option<Service>) {
         if self.services.get(&key) == service.as_ref() {
             return;
@@ -80,7 +79,7 @@ impl Table {
         self.changed.insert(Owner::Service(key));
     }
 
-    /// What a pod wants of this node's ports; `None` where it is gone.
+    /// Sets a pod's host ports, or removes them with `None`.
     pub fn set_pod(&mut self, key: ObjectKey, ports: Option<HostPorts>) {
         if self.pods.get(&key) == ports.as_ref() {
             return;
@@ -92,19 +91,19 @@ impl Table {
         self.changed.insert(Owner::Pod(key));
     }
 
-    /// UIDs of the pods that have ports of loopback addresses.
+    /// Returns the UIDs of the pods that have host ports on loopback addresses.
     pub fn local_pods(&self) -> impl Iterator<Item = &str> {
         self.pods.values().filter(|ports| ports.is_local()).map(|ports| ports.uid.as_str())
     }
 
-    /// Has names answered at another port; `None`: at the usual one.
+    /// Redirects cluster DNS to another port. `None` means the standard port.
     pub fn set_dns_port(&mut self, port: Option<u16>) {
         if std::mem::replace(&mut self.dns_port, port) != port {
             self.changed.insert(Owner::Node);
         }
     }
 
-    /// Ports at which load balancers ask about a Service, and how many endpoints it has on this node.
+    /// Maps each health check NodePort to its Service and its number of local endpoints.
     pub fn health_checks(&self) -> BTreeMap<u16, (ObjectKey, usize)> {
         let checked = self.services.iter().filter(|(_, service)| service.health_port != 0);
         checked.map(|(key, service)| (service.health_port, (key.clone(), self.endpoints_here(key)))).collect()
@@ -120,8 +119,8 @@ impl Table {
         slices.flat_map(|slice| &slice.endpoints).filter(|one| one.ready)
     }
 
-    /// Addresses of the pools that Services have, and which nodes can answer for each: those with endpoints where others would
-    /// drop what comes.
+    /// Returns the pool addresses that Services use, and the nodes that may announce each. With
+    /// `externalTrafficPolicy: Local`, those are the nodes with endpoints.
     pub fn announced(&self) -> Vec<Wanted> {
         let mut all: BTreeMap<IpAddr, Option<BTreeSet<String>>> = BTreeMap::new();
         for (key, service) in self.services.iter().filter(|(_, service)| !service.balancer_ips.is_empty()) {
@@ -129,7 +128,7 @@ impl Table {
             let nodes = service.external_local.then(nodes);
             for ip in service.balancer_ips.iter().filter(|ip| self.facts.pools.contains(**ip)) {
                 let known = all.entry(*ip).or_default();
-                // Services that share an address and drop have the same endpoints.
+                // `Local` Services that share an address have the same endpoints.
                 *known = known.take().or_else(|| nodes.clone());
             }
         }
@@ -142,7 +141,7 @@ impl Table {
         gateways.flat_map(|service| service.balancer_ips.iter().copied()).collect()
     }
 
-    /// A slice as it is now; `None` where it is gone.
+    /// Sets an EndpointSlice, or removes it with `None`.
     pub fn set_slice(&mut self, key: ObjectKey, slice: Option<Slice>) {
         if self.slices.get(&key) == slice.as_ref() {
             return;
@@ -167,7 +166,7 @@ impl Table {
         self.slices.insert(key, slice);
     }
 
-    /// Names of the nodes that cannot be reached from here. Every Service is looked at again; few change.
+    /// Sets the names of the unreachable nodes. This recomputes every Service, but few of them change.
     pub fn set_dead(&mut self, dead: BTreeSet<String>) {
         if self.around.dead != dead {
             self.around.dead = dead;
@@ -175,7 +174,7 @@ impl Table {
         }
     }
 
-    /// Forgets the objects that are not among these, for use after a full list of them.
+    /// Removes the objects that are not in these sets. Call after a full relist.
     pub fn retain(&mut self, services: &BTreeSet<ObjectKey>, slices: &BTreeSet<ObjectKey>) {
         let gone: Vec<_> = self.services.keys().filter(|key| !services.contains(key)).cloned().collect();
         gone.into_iter().for_each(|key| self.set_service(key, None));
@@ -183,22 +182,22 @@ impl Table {
         gone.into_iter().for_each(|key| self.set_slice(key, None));
     }
 
-    /// Services that have virtual addresses.
+    /// Returns the number of Services with virtual addresses.
     pub fn services(&self) -> usize {
         self.services.len()
     }
 
-    /// Elements that the kernel holds for them.
+    /// Returns the number of installed elements.
     pub fn elements(&self) -> usize {
         self.installed.iter().map(|(frontend, program)| program.size(frontend)).sum::<usize>() + self.shared.len()
     }
 
-    /// What the fixed part is made of.
+    /// Returns the configuration that the static part is built from.
     pub fn facts(&self) -> &Facts {
         &self.facts
     }
 
-    /// Everything that changed since the last call.
+    /// Returns all changes since the last call.
     pub fn batch(&mut self) -> Batch {
         let mut frontends = BTreeSet::new();
         for key in std::mem::take(&mut self.changed) {
@@ -211,14 +210,14 @@ impl Table {
         batch
     }
 
-    /// Chains and elements that the kernel should hold by now.
+    /// Returns all chains and elements that the kernel should have.
     pub(super) fn everything(&self) -> (BTreeSet<Chain>, BTreeSet<Element>) {
         let programs = self.installed.iter().flat_map(|(frontend, program)| program.elements(frontend));
         let shared = self.shared.keys().map(Shared::element);
         (self.chains.clone(), programs.chain(shared).collect())
     }
 
-    /// Decides anew what somebody wants; returns the fronts that this may concern.
+    /// Recomputes an owner's frontends and returns those that may have changed.
     fn claim(&mut self, owner: Owner) -> BTreeSet<Frontend> {
         let mut now = match &owner {
             Owner::Node => self.own_fronts(),
@@ -299,7 +298,7 @@ impl Table {
         }
     }
 
-    /// Counts who wants an element that several fronts may want.
+    /// Updates the reference counts of shared elements.
     fn share(&mut self, frontend: &Frontend, before: Option<&Program>, after: Option<&Program>, batch: &mut Batch) {
         let facts = &self.facts;
         let of = |program: Option<&Program>| {
@@ -324,7 +323,8 @@ impl Table {
     }
 }
 
-/// A UDP front that lost an endpoint, or that is new: packets sent before it existed may have gone elsewhere.
+/// Returns a UDP frontend that needs conntrack cleanup. Either it lost an endpoint, or it is new and earlier packets
+/// may have gone elsewhere.
 fn withdrawn(frontend: Frontend, before: Option<&Program>, after: Option<&Program>) -> Option<Withdrawn> {
     let keep: BTreeSet<_> = after.iter().flat_map(|program| program.endpoints()).collect();
     let lost = before.is_none_or(|program| program.endpoints().any(|endpoint| !keep.contains(&endpoint)));

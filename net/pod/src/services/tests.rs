@@ -1,4 +1,4 @@
-//! The table as a state machine; what the kernel makes of it is tested in `kernel.rs`.
+//! Tests the table's transactions. `kernel.rs` tests their effect in the kernel.
 
 mod doors;
 mod kernel;
@@ -31,7 +31,7 @@ pub(crate) fn key(name: &str) -> ObjectKey {
     ObjectKey::new("default", name)
 }
 
-/// A Service of one port, 80 over TCP unless `more` says otherwise.
+/// Builds a Service with TCP port 80, with `more` merged into its spec.
 pub(crate) fn service(ip: &str, more: &Value) -> Option<Service> {
     let mut spec = json!({ "clusterIP": ip, "ports": [{ "port": 80, "protocol": "TCP" }] });
     json_merge(&mut spec, more);
@@ -44,7 +44,7 @@ fn json_merge(into: &mut Value, more: &Value) {
     }
 }
 
-/// Endpoints `(address, node)` on a port, ready.
+/// Builds a slice of ready `(address, node)` endpoints.
 pub(crate) fn slice(service: &str, protocol: &str, port: u16, endpoints: &[(String, &str)]) -> Option<Slice> {
     let endpoints = endpoints.iter().map(|(ip, node)| json!({ "addresses": [ip], "nodeName": node }));
     let json = json!({
@@ -65,20 +65,20 @@ fn table() -> Table {
     table
 }
 
-/// What a change of [`table`] costs: lines of the transaction.
+/// Checks the transaction that `change` produces for [`table`].
 fn check(change: impl FnOnce(&mut Table), expect: &[&str]) {
     let mut table = table();
     table.batch();
     change(&mut table);
     let text = table.batch().text();
     assert_eq!(text.lines().collect::<Vec<_>>(), expect);
-    assert!(table.batch().is_empty(), "once is enough");
+    assert!(table.batch().is_empty(), "a change is returned only once");
 }
 
 const FRONT: &str = "10.43.0.5 . 6 . 80";
 
 #[test]
-fn a_new_service_is_its_chain_and_its_elements() {
+fn new_service_adds_chain_and_elements() {
     let text = table().batch().text();
     let slots = [(2, 1_296_367_616), (3, 1_296_367_617), (4, 1_296_367_618)];
     let slots = slots.map(|(host, mark)| format!("{FRONT} . {mark} : 10.42.0.{host} . 8080"));
@@ -98,7 +98,7 @@ fn a_new_service_is_its_chain_and_its_elements() {
 }
 
 #[test]
-fn one_endpoint_that_goes_changes_what_is_its_own() {
+fn removing_endpoint_changes_only_its_elements() {
     check(
         |table| table.set_slice(key("web-1"), slice("web", "TCP", 8080, &pods(&[3, 4]))),
         &[
@@ -117,7 +117,7 @@ fn one_endpoint_that_goes_changes_what_is_its_own() {
 }
 
 #[test]
-fn what_changes_nothing_costs_nothing() {
+fn no_op_update_produces_empty_batch() {
     check(|table| table.set_slice(key("web-1"), slice("web", "TCP", 8080, &pods(&[2, 3, 4]))), &[]);
     check(|table| table.set_dead(BTreeSet::from(["n9".into()])), &[]);
     check(|table| table.set_slice(key("other-1"), slice("other", "TCP", 1, &pods(&[9]))), &[]);
@@ -125,7 +125,7 @@ fn what_changes_nothing_costs_nothing() {
 }
 
 #[test]
-fn the_last_endpoint_gone_is_a_refusal_and_the_service_gone_is_nothing() {
+fn last_endpoint_removal_rejects_and_service_removal_cleans_up() {
     let gone = [
         "delete element inet mesh hairpin4 { 10.42.0.2 . 10.42.0.2, 10.42.0.3 . 10.42.0.3, 10.42.0.4 . 10.42.0.4 }",
         "delete element inet mesh services4 { 10.43.0.5 . 6 . 80 }",
@@ -140,10 +140,10 @@ fn the_last_endpoint_gone_is_a_refusal_and_the_service_gone_is_nothing() {
 }
 
 #[test]
-fn an_address_that_changes_hands_is_never_claimed_twice() {
+fn reassigned_address_is_never_claimed_twice() {
     let mut table = table();
     table.batch();
-    // The news of the old owner's end comes after that of the new one's beginning.
+    // The new owner's creation arrives before the old owner's deletion.
     table.set_service(key("web2"), service("10.43.0.5", &json!({})));
     assert!(table.batch().is_empty());
     table.set_service(key("web"), None);
@@ -169,7 +169,7 @@ fn endpoints_on_a_dead_node_are_withdrawn_and_come_back() {
 }
 
 #[test]
-fn udp_fronts_that_lose_an_endpoint_tell_which_they_keep() {
+fn udp_frontend_reports_remaining_endpoints() {
     let mut table = Table::new(facts(), around());
     table.set_service(key("dns"), service("10.43.0.6", &json!({ "ports": [{ "port": 53, "protocol": "UDP" }] })));
     table.set_slice(key("dns-1"), slice("dns", "UDP", 53, &pods(&[2, 3])));

@@ -1,5 +1,5 @@
-//! What the node's own processes need beside the table: a route to Services, under the overlay address, and the addresses that
-//! the node answers itself. Blocking, in the calling thread's network namespace.
+//! Host configuration that Services need besides the table: routes to the Service CIDRs and the addresses that the node
+//! serves itself. Calls block and use the calling thread's network namespace.
 
 use std::io;
 use std::net::IpAddr;
@@ -11,11 +11,11 @@ use crate::netlink::{LOOPBACK, Netlink, Route, Target};
 use crate::overlay::OVERLAY_LINK;
 use crate::pod::let_speak_ipv6;
 
-/// Leads this machine's own packets for Services towards the overlay: their destination is translated before they leave,
-/// and their source is one that all nodes' pods can answer.
+/// Routes the host's own Service traffic to the overlay device. DNAT then applies before the packets leave, and their
+/// source is an address that pods on all nodes can reply to.
 ///
 /// # Errors
-/// What the kernel says, `NotFound` where there is no overlay.
+/// Fails on a netlink error, or with `NotFound` if there is no overlay.
 pub fn route_services(ranges: &[IpNet], overlay: &[IpAddr]) -> io::Result<()> {
     let mut netlink = Netlink::open()?;
     let link = netlink.link(OVERLAY_LINK)?.ok_or(io::ErrorKind::NotFound)?;
@@ -28,19 +28,19 @@ pub fn route_services(ranges: &[IpNet], overlay: &[IpAddr]) -> io::Result<()> {
     Ok(())
 }
 
-/// Undoes [`route_services`] for ranges that are no Services' any more.
+/// Undoes [`route_services`] for removed Service CIDRs.
 ///
 /// # Errors
-/// What the kernel says.
+/// Fails on a netlink error.
 pub fn forget_services(ranges: &[IpNet]) -> io::Result<()> {
     let mut netlink = Netlink::open()?;
     ranges.iter().try_for_each(|range| netlink.delete_route(*range))
 }
 
-/// Puts addresses on `lo`, so that this machine answers at them.
+/// Adds addresses to `lo`, so that this machine can serve them.
 ///
 /// # Errors
-/// What the kernel says.
+/// Fails on a netlink error.
 pub fn answer_at(addresses: &[IpAddr]) -> io::Result<()> {
     let mut netlink = Netlink::open()?;
     if addresses.iter().any(IpAddr::is_ipv6) {
@@ -49,10 +49,10 @@ pub fn answer_at(addresses: &[IpAddr]) -> io::Result<()> {
     addresses.iter().try_for_each(|address| netlink.add_address(LOOPBACK, *address))
 }
 
-/// Undoes [`answer_at`]; what is not there is as good.
+/// Undoes [`add_local_addresses`]. Missing addresses are ignored.
 ///
 /// # Errors
-/// What the kernel says.
+/// Fails on a netlink error.
 pub fn answer_no_more_at(addresses: &[IpAddr]) -> io::Result<()> {
     let mut netlink = Netlink::open()?;
     addresses.iter().try_for_each(|address| netlink.delete_address(LOOPBACK, *address))

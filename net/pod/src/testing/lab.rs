@@ -1,4 +1,4 @@
-//! Machines within this one: network namespaces with links between them, for tests that need root. Main type: [`Machine`].
+//! Simulates machines as linked network namespaces, for tests that require root.
 
 use std::{
     io::{self, Read, Write},
@@ -14,13 +14,13 @@ use crate::{
     netns::{self, Namespace},
 };
 
-/// A packet crosses this machine in less than a ms; when none comes within so long, none will.
+/// A local packet takes less than a millisecond, so after this long it is considered lost.
 pub(crate) const PACKET_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Port of the servers in these tests.
 const PORT: u16 = 7777;
 
-/// A network namespace that plays a machine, or a pod.
+/// A network namespace that acts as a machine or a pod.
 pub(crate) struct Machine(Namespace);
 
 impl Machine {
@@ -35,17 +35,17 @@ impl Machine {
         Self(namespace.unwrap())
     }
 
-    /// The one that is mounted here.
+    /// Opens the namespace mounted at `path`.
     pub(crate) fn mounted(path: &Path) -> Self {
         Self(Namespace::mounted(path).unwrap().unwrap())
     }
 
-    /// Runs a job there.
+    /// Runs `job` in the namespace.
     pub(crate) fn run<T: Send>(&self, job: impl FnOnce() -> T + Send) -> T {
         self.attempt(|| Ok(job())).unwrap()
     }
 
-    /// Runs a job there which may fail.
+    /// Runs a fallible `job` in the namespace.
     pub(crate) fn attempt<T: Send>(&self, job: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
         netns::apart(|| {
             self.0.enter()?;
@@ -53,7 +53,7 @@ impl Machine {
         })
     }
 
-    /// Connects two machines by a cable on which they have these addresses.
+    /// Connects two machines with a veth pair and assigns these addresses.
     pub(crate) fn connect(&self, other: &Self, mtu: u32, here: &[&str], there: &[&str]) {
         let ends = Veth {
             here: ("up0", [2, 0, 0, 0, 0, 1]),
@@ -66,7 +66,7 @@ impl Machine {
         other.address("up0", there, here);
     }
 
-    /// Gives a link these addresses, and says that those others are behind it.
+    /// Assigns `own` to a link and routes `others` over it.
     fn address(&self, link: &str, own: &[&str], others: &[&str]) {
         self.run(|| {
             let mut netlink = Netlink::open().unwrap();
@@ -98,7 +98,7 @@ impl Machine {
         });
     }
 
-    /// Says how long a link's packets may be.
+    /// Sets a link's MTU.
     pub(crate) fn set_mtu(&self, link: &str, mtu: u32) {
         self.run(|| {
             let mut netlink = Netlink::open().unwrap();
@@ -107,7 +107,7 @@ impl Machine {
         });
     }
 
-    /// Leads packets to there onto a link: an address or a range.
+    /// Routes an address or CIDR over a link.
     pub(crate) fn route(&self, link: &str, to: &str) {
         let to = to.parse().unwrap_or_else(|_| IpNet::from(parse(to)));
         self.run(|| {
@@ -117,12 +117,12 @@ impl Machine {
         });
     }
 
-    /// Sends a datagram of so many bytes; tells who got there from where.
+    /// Sends a datagram of `length` bytes. Returns the source address that the receiver saw, if it arrived.
     pub(crate) fn datagram(&self, from: Option<IpAddr>, to: &Self, address: IpAddr, length: usize) -> Option<IpAddr> {
         let server = to.run(|| UdpSocket::bind(SocketAddr::new(address, PORT)).unwrap());
         server.set_read_timeout(Some(PACKET_TIMEOUT)).unwrap();
         let client = from.unwrap_or_else(|| any(address));
-        // It stays until the end: an answer by ICMP finds nobody else.
+        // Keep the socket open until the end, so that it receives any ICMP error.
         let client = self.run(|| UdpSocket::bind((client, 0)).unwrap());
         client.send_to(&vec![7; length], (address, PORT)).ok().filter(|sent| *sent == length)?;
         let mut buffer = vec![0; length + 1];
@@ -130,12 +130,12 @@ impl Machine {
         (received == length && buffer[..length].iter().all(|byte| *byte == 7)).then(|| from.ip())
     }
 
-    /// Sends so many bytes over TCP and has them counted; tells whether all arrived, and as whom the client was seen.
+    /// Sends `length` bytes over TCP and checks that all arrive. Returns the client address that the server saw.
     pub(crate) fn stream(&self, to: &Self, address: IpAddr, length: usize) -> io::Result<IpAddr> {
         self.stream_within(PACKET_TIMEOUT, to, address, length)
     }
 
-    /// The same where the connection may take so long to open: on a way that is full, its first packets may be lost several times.
+    /// Like [`Machine::stream`], with a connect timeout. On a saturated path the SYN may be lost several times.
     pub(crate) fn stream_within(
         &self,
         open: Duration,
@@ -160,7 +160,7 @@ impl Machine {
             Ok(())
         });
         if exchanged.is_err() {
-            // Wakes the server, which nobody else will.
+            // Unblock the server's `accept`.
             let _ = to.attempt(|| TcpStream::connect_timeout(&SocketAddr::new(address, PORT), PACKET_TIMEOUT));
         }
         let peer = server.join().unwrap();

@@ -1,73 +1,73 @@
-//! What can go wrong: the table [`FAULTS`]. Each breaks something, waits, and mends it again.
+//! The faults of the soak test. Each one breaks something, waits, and repairs it.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 use cluster::{Dice, Direction, Sandbox, eventually};
 
-/// How long the nodes may take to agree on a leader.
+/// How long the nodes may take to elect a leader.
 const LEADER_LIMIT: Duration = Duration::from_secs(60);
 
-/// Told when something was broken: waits for the next acknowledged write.
+/// A callback that waits for the next acknowledged write after a fault.
 pub(crate) type NextWrite<'a> = dyn FnMut(Instant) -> Result<()> + 'a;
 
 /// A kind of fault.
 #[derive(Clone, Copy)]
 pub(crate) struct Fault {
     pub(crate) name: &'static str,
-    /// Whether the time to the next write is a time of fail-over.
+    /// Whether the time to the next write is recorded as a failover time.
     pub(crate) is_failover: bool,
     pub(crate) run: fn(&Sandbox, &mut Dice, &mut NextWrite<'_>) -> Result<()>,
 }
 
-/// The only fault that takes the quorum away: until it first waits for a write.
-pub(crate) const ALL_OFF: &str = "everything off and on";
+/// The only fault that loses the quorum, until it first waits for a write.
+pub(crate) const ALL_OFF: &str = "all nodes power-cycled";
 
-/// All kinds; the first is the one that fail-over is measured with.
+/// All faults. The first is used to measure failover.
 pub(crate) const FAULTS: &[Fault] = &[
     Fault { name: "leader killed", is_failover: true, run: kill_leader },
     Fault {
-        name: "leader without power",
+        name: "leader powered off",
         is_failover: false,
         run: |sandbox, dice, next| power(sandbox, &leader(sandbox)?, dice, next),
     },
     Fault {
-        name: "node without power",
+        name: "node powered off",
         is_failover: false,
         run: |sandbox, dice, next| power(sandbox, &any(sandbox, dice), dice, next),
     },
     Fault {
-        name: "leader stands still",
+        name: "leader paused",
         is_failover: false,
         run: |sandbox, dice, next| pause(sandbox, &leader(sandbox)?, dice, next),
     },
     Fault {
-        name: "node stands still",
+        name: "node paused",
         is_failover: false,
         run: |sandbox, dice, next| pause(sandbox, &any(sandbox, dice), dice, next),
     },
     Fault {
-        name: "leader cut off",
+        name: "leader partitioned",
         is_failover: false,
         run: |sandbox, dice, next| cut(sandbox, &leader(sandbox)?, Direction::Both, dice, next),
     },
     Fault {
-        name: "leader hears nobody",
+        name: "leader cannot receive",
         is_failover: false,
         run: |sandbox, dice, next| cut(sandbox, &leader(sandbox)?, Direction::In, dice, next),
     },
     Fault {
-        name: "leader is not heard",
+        name: "leader cannot send",
         is_failover: false,
         run: |sandbox, dice, next| cut(sandbox, &leader(sandbox)?, Direction::Out, dice, next),
     },
     Fault {
-        name: "node cut off",
+        name: "node partitioned",
         is_failover: false,
         run: |sandbox, dice, next| cut(sandbox, &any(sandbox, dice), Direction::Both, dice, next),
     },
-    Fault { name: "two nodes cut apart", is_failover: false, run: partial },
-    Fault { name: "packets lost", is_failover: false, run: loss },
+    Fault { name: "link between two nodes cut", is_failover: false, run: partial },
+    Fault { name: "packet loss", is_failover: false, run: loss },
     Fault {
         name: "containerd killed",
         is_failover: false,
@@ -78,7 +78,7 @@ pub(crate) const FAULTS: &[Fault] = &[
         is_failover: false,
         run: |sandbox, dice, next| part(sandbox, "dataplane", dice, next),
     },
-    Fault { name: "clock off", is_failover: false, run: clock_off },
+    Fault { name: "clock skew", is_failover: false, run: clock_off },
     Fault {
         name: "leader 300 ms away",
         is_failover: false,
@@ -101,12 +101,12 @@ pub(crate) const FAULTS: &[Fault] = &[
         },
     },
     Fault {
-        name: "leader gets another address",
+        name: "leader changes address",
         is_failover: false,
         run: |sandbox, dice, next| chaos(sandbox, &[format!("readdress {}", leader(sandbox)?)], dice, next),
     },
     Fault {
-        name: "two nodes get other addresses",
+        name: "two nodes change addresses",
         is_failover: false,
         run: |sandbox, dice, next| {
             let first = any(sandbox, dice);
@@ -123,7 +123,7 @@ fn any(sandbox: &Sandbox, dice: &mut Dice) -> String {
 
 fn leader(sandbox: &Sandbox) -> Result<String> {
     eventually("a leader", LEADER_LIMIT, || {
-        sandbox.names().iter().find_map(|node| sandbox.leader(node).ok()).context("no node knows one")
+        sandbox.names().iter().find_map(|node| sandbox.leader(node).ok()).context("no node knows a leader")
     })
 }
 
@@ -133,7 +133,7 @@ fn others(sandbox: &Sandbox, node: &str) -> Vec<String> {
 
 /// Lets a fault last from 5 to 20 s.
 fn hold(dice: &mut Dice) {
-    // awaited: the length of the fault itself
+    // awaited: the duration of the fault
     std::thread::sleep(Duration::from_secs(5 + dice.below(16)));
 }
 
@@ -169,7 +169,7 @@ fn cut(sandbox: &Sandbox, node: &str, direction: Direction, dice: &mut Dice, nex
     served.and_then(|()| next(Instant::now()))
 }
 
-/// Two nodes do not reach each other; all others reach both.
+/// Cuts the link between two nodes. All other nodes can reach both.
 fn partial(sandbox: &Sandbox, dice: &mut Dice, next: &mut NextWrite<'_>) -> Result<()> {
     let node = leader(sandbox)?;
     let other = dice.one(&others(sandbox, &node)).clone();
@@ -197,7 +197,7 @@ fn part(sandbox: &Sandbox, part: &str, dice: &mut Dice, next: &mut NextWrite<'_>
     sandbox.dev(&format!("start {node}")).map(drop)
 }
 
-/// Ten minutes ahead or behind, on any node.
+/// Sets a random node's clock ten minutes ahead or behind.
 fn clock_off(sandbox: &Sandbox, dice: &mut Dice, next: &mut NextWrite<'_>) -> Result<()> {
     let node = any(sandbox, dice);
     sandbox.chaos(&format!("clock {node} --by {}", dice.one(&["10m", "-10m"])))?;
@@ -221,13 +221,13 @@ fn all_off(sandbox: &Sandbox, dice: &mut Dice, next: &mut NextWrite<'_>) -> Resu
     for node in sandbox.names() {
         sandbox.dev(&format!("kill {node}"))?;
     }
-    // Another order each time.
+    // Start in a random order.
     let mut names = sandbox.names();
     for place in (1..names.len()).rev() {
         let other = dice.below(u64::try_from(place + 1)?);
         names.swap(place, usize::try_from(other)?);
     }
-    // Together: none is ready before most of them run.
+    // Start concurrently, because no node is ready until a majority runs.
     std::thread::scope(|scope| {
         let start = |node: String| scope.spawn(move || sandbox.dev(&format!("start {node}")));
         let starts: Vec<_> = names.into_iter().map(start).collect();

@@ -1,22 +1,22 @@
-//! How fast the endpoints of a dead machine leave all others: machines lose power one after the other, and callers
-//! on the other nodes tell when their last call to it failed. Main function: [`withdrawals`].
+//! Measures how quickly a dead machine's endpoints are removed on all other nodes. Machines are powered off in turn,
+//! and callers on the other nodes report their last failed call.
 
 use std::time::Duration;
 
 use anyhow::Result;
 use cluster::{BUSYBOX, Callers, Kubectl, Sandbox, eventually, pod_on, uptime};
 
-/// How long calls may fail before it counts as lost service.
+/// How long calls may fail before it counts as an outage.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// How long a machine may take to be a node again.
+/// How long a machine may take to become Ready again.
 const BACK: Duration = Duration::from_secs(90);
 
 /// A server on each node behind one Service.
 const SERVICE: &str = r#"{"apiVersion":"v1","kind":"Service","metadata":{"name":"server"},
 "spec":{"selector":{"app":"server"},"ports":[{"port":80,"targetPort":8080}]}}"#;
 
-/// Lets machines lose power, so many times. Returns how long calls failed after each, from each other node.
+/// Powers off this many machines in turn. Returns how long calls failed each time, from each other node.
 pub(crate) fn withdrawals(sandbox: &Sandbox, machines: usize) -> Result<Vec<Duration>> {
     let kubectl = sandbox.newest("node-1");
     let nodes = sandbox.names();
@@ -25,10 +25,10 @@ pub(crate) fn withdrawals(sandbox: &Sandbox, machines: usize) -> Result<Vec<Dura
     let address = kubectl.prints("get service server -o jsonpath={.spec.clusterIP}", "", &["10.43."])?;
     let callers = Callers::start(&kubectl, &nodes, &format!("http://{address}/"))?;
     let mut all = Vec::new();
-    // Not the first node, which tells what the callers say.
+    // Skip the first node, which serves the callers' logs.
     for (round, victim) in (1..=machines).zip(nodes[1..].iter().cycle()) {
         let gone = dies(sandbox, &kubectl, &callers, victim)?;
-        println!("{round:>4} {victim} without power: {gone:.2?}");
+        println!("{round:>4} {victim} powered off: {gone:.2?}");
         all.extend(gone);
         returns(sandbox, &kubectl, &callers, victim)?;
     }
@@ -59,10 +59,11 @@ fn dies(sandbox: &Sandbox, kubectl: &Kubectl, callers: &Callers, victim: &str) -
     Ok(gone.into_values().map(Duration::from_secs_f64).collect())
 }
 
-/// A power cut counts as a restart of each container, which makes the next one wait: pods of before are replaced.
+/// Powers a machine on and replaces its pods. A power loss counts as a container restart, which would add backoff to
+/// the next one.
 fn returns(sandbox: &Sandbox, kubectl: &Kubectl, callers: &Callers, victim: &str) -> Result<()> {
     sandbox.dev(&format!("start {victim}"))?;
-    eventually("it is a node again", BACK, || {
+    eventually("the node is Ready again", BACK, || {
         kubectl.prints(&format!("get node {victim}"), "", &[" Ready"]).map(drop)
     })?;
     kubectl.prints(&format!("delete pod server-{victim} --force --grace-period=0"), "", &[])?;

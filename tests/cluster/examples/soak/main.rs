@@ -1,8 +1,8 @@
-//! Breaks a cluster of five nodes for hours while clients write, read and watch, and judges what they saw:
-//! `cargo xtask soak`. Main type: [`Options`]. Same seed, same faults; their effects differ.
+//! Injects faults into a five-node cluster for hours while clients write, read and watch, then checks the results:
+//! `cargo xtask soak`. The same seed gives the same faults, but their effects vary.
 //!
-//! First the leader is killed again and again, for the figures of fail-over; then machines lose power one after the other, for
-//! the figures of withdrawal; then comes about one fault a minute.
+//! The run first kills the leader repeatedly to measure failover. It then powers machines off in turn to measure
+//! endpoint removal. After that it injects about one fault per minute.
 
 mod faults;
 mod machines;
@@ -15,16 +15,16 @@ use anyhow::{Context, Result, bail, ensure};
 use cluster::{Api, Dice, Load, Sandbox, Workload, eventually, percentile};
 use faults::{ALL_OFF, FAULTS, Fault};
 
-/// From one fault to the next.
+/// The interval between faults.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// How long the cluster may take to be whole again after a fault, on a busy machine.
+/// How long the cluster may take to recover from a fault on a busy machine.
 const WHOLE_LIMIT: Duration = Duration::from_secs(120);
 
 /// The longest time without an acknowledged write while a quorum is connected.
 const WRITE_LIMIT: Duration = Duration::from_secs(30);
 
-/// What is asked for.
+/// The command-line options.
 struct Options {
     nodes: usize,
     hours: f64,
@@ -33,7 +33,7 @@ struct Options {
     machines: usize,
 }
 
-/// What came of it, besides what the judge says.
+/// The run's results, apart from the consistency check.
 #[derive(Default)]
 struct Account {
     faults: Vec<&'static str>,
@@ -57,18 +57,18 @@ fn options() -> Result<Options> {
     let mut options = Options { nodes: 5, hours: 1.0, seed: 1, kills: 32, machines: 20 };
     let mut words = std::env::args().skip(1);
     while let Some(name) = words.next() {
-        let value = words.next().with_context(|| format!("{name}: give a value"))?;
-        let wrong = || format!("{name} {value:?}: give a number");
+        let value = words.next().with_context(|| format!("{name}: missing value"))?;
+        let wrong = || format!("{name} {value:?}: expected a number");
         match name.as_str() {
             "--nodes" => options.nodes = value.parse().with_context(wrong)?,
             "--hours" => options.hours = value.parse().with_context(wrong)?,
             "--seed" => options.seed = value.parse().with_context(wrong)?,
             "--kills" => options.kills = value.parse().with_context(wrong)?,
             "--machines" => options.machines = value.parse().with_context(wrong)?,
-            _ => bail!("{name}: unknown; there are --nodes, --hours, --seed, --kills and --machines"),
+            _ => bail!("{name}: unknown option; use --nodes, --hours, --seed, --kills or --machines"),
         }
     }
-    ensure!(options.nodes >= 3, "--nodes {}: give 3 or more, fewer survive nothing", options.nodes);
+    ensure!(options.nodes >= 3, "--nodes {}: at least 3 nodes are needed to survive a failure", options.nodes);
     Ok(options)
 }
 
@@ -94,7 +94,7 @@ fn soak(options: &Options) -> Result<()> {
         // awaited: the next minute
         std::thread::sleep(next.saturating_duration_since(Instant::now()));
     }
-    println!("{} faults in {:.0?}; judging", account.faults.len(), started.elapsed());
+    println!("{} faults in {:.0?}; checking the history", account.faults.len(), started.elapsed());
     let stalls = workload.stalls(WRITE_LIMIT, &account.without_quorum);
     account
         .failed
@@ -103,11 +103,11 @@ fn soak(options: &Options) -> Result<()> {
     tell(&account);
     println!("{report}");
     account.failed.extend(report.wrong);
-    ensure!(account.failed.is_empty(), "{} breaches:\n- {}", account.failed.len(), account.failed.join("\n- "));
+    ensure!(account.failed.is_empty(), "{} violations:\n- {}", account.failed.len(), account.failed.join("\n- "));
     Ok(())
 }
 
-/// One fault, until the cluster is whole again.
+/// Injects one fault and waits for the cluster to recover.
 fn one(sandbox: &Sandbox, workload: &Workload, api: &mut Api, dice: &mut Dice, fault: &Fault, account: &mut Account) {
     let began = Instant::now();
     let broken = (fault.run)(sandbox, dice, &mut |since| {
@@ -123,7 +123,7 @@ fn one(sandbox: &Sandbox, workload: &Workload, api: &mut Api, dice: &mut Dice, f
     let healed = broken.and_then(|()| whole(api, sandbox.names().len()));
     account.faults.push(fault.name);
     let outcome = match &healed {
-        Ok(()) => "whole again".to_owned(),
+        Ok(()) => "recovered".to_owned(),
         Err(error) => format!("FAILED: {error:#}"),
     };
     let last =
@@ -160,8 +160,8 @@ fn tell(account: &Account) {
         let count = account.faults.iter().filter(|name| **name == fault.name).count();
         println!("  {count:>4} x {}", fault.name);
     }
-    spread("leader killed to next write", &account.failovers);
-    spread("machine without power to last failed call", &account.withdrawals);
+    spread("from leader kill to next write", &account.failovers);
+    spread("from power loss to last failed call", &account.withdrawals);
 }
 
 fn spread(what: &str, times: &[Duration]) {

@@ -1,4 +1,4 @@
-//! A token server for a registry: who shows the password gets a signed token for what he asked. Main type: [`Tokens`].
+//! A registry token server. A client with the right password gets a signed token for the requested scope.
 //! Spec: <https://distribution.github.io/distribution/spec/auth/token/>.
 
 use std::io::{BufRead, BufReader, Write};
@@ -17,23 +17,23 @@ use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 use serde_json::json;
 
-/// Where it is, as its node sees it.
+/// The node-local listen address.
 const ADDRESS: &str = "127.0.0.1:5003";
 
-/// What the registry calls itself and it.
+/// The service and issuer names in the registry's configuration.
 const SERVICE: &str = "registry.test";
 const ISSUER: &str = "tokens.test";
 
-/// How long a token is good, in seconds.
+/// The token lifetime in seconds.
 const LIFE: u64 = 300;
 
-/// How long a client may take to ask.
+/// The timeout for reading a request.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Lines of a request that are read.
+/// The maximum number of request lines read.
 const LINES: usize = 64;
 
-/// A running token server; ends on drop.
+/// A running token server. It is stopped on drop.
 #[derive(Debug)]
 pub(super) struct Tokens {
     listener: Arc<TcpListener>,
@@ -42,20 +42,20 @@ pub(super) struct Tokens {
     certificate: String,
 }
 
-/// What tokens are made with.
+/// The key and state for issuing tokens.
 struct Signer {
     key: EcdsaKeyPair,
     chain: Vec<String>,
-    /// The value of `Authorization` that gets one.
+    /// The expected `Authorization` header.
     who: String,
     asked: Arc<Mutex<Vec<String>>>,
 }
 
 impl Tokens {
-    /// Starts one in this network namespace, for who has this name and password.
+    /// Starts a server in a network namespace that accepts this user and password.
     ///
     /// # Errors
-    /// Where it cannot listen there.
+    /// Fails if it cannot listen.
     pub(super) fn start(namespace: &str, user: &str, password: &str) -> Result<Self> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let certificate = CertificateParams::new(Vec::new())?.self_signed(&key)?;
@@ -73,7 +73,7 @@ impl Tokens {
             for stream in accepting.incoming() {
                 match stream {
                     Ok(stream) => signer.answer(stream).unwrap_or_else(|error| println!("token server: {error:#}")),
-                    // It was shut down.
+                    // The listener was shut down.
                     Err(_) => return,
                 }
             }
@@ -81,19 +81,19 @@ impl Tokens {
         Ok(Self { listener, asked, thread: Some(thread), certificate: certificate.pem() })
     }
 
-    /// What the registry is told of it; `bundle` is the file with [`Self::certificate`].
+    /// Returns the registry's `auth` configuration. `bundle` is the file that holds [`Self::certificate`].
     pub(super) fn settings(bundle: &str) -> String {
         format!(
             "{{token: {{realm: \"http://{ADDRESS}/token\", service: {SERVICE}, issuer: {ISSUER}, rootcertbundle: {bundle}}}}}"
         )
     }
 
-    /// What tokens are signed with, as PEM.
+    /// Returns the signing certificate as PEM.
     pub(super) fn certificate(&self) -> &str {
         &self.certificate
     }
 
-    /// The scopes that tokens were given for.
+    /// Returns the scopes that tokens were issued for.
     pub(super) fn given(&self) -> Vec<String> {
         self.asked.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -101,7 +101,7 @@ impl Tokens {
 
 impl Drop for Tokens {
     fn drop(&mut self) {
-        // It may have ended already.
+        // It may have stopped already.
         let _ = nix::sys::socket::shutdown(self.listener.as_raw_fd(), nix::sys::socket::Shutdown::Both);
         let _ = self.thread.take().map(JoinHandle::join);
     }
@@ -132,13 +132,13 @@ impl Signer {
         Ok(format!("{message}.{}", part(signature.map_err(|error| anyhow!("{error}"))?)))
     }
 
-    /// For a request line with `scope=repository:<name>:<actions>`.
+    /// Issues a token for a request line with `scope=repository:<name>:<actions>`.
     fn token(&self, line: &str) -> Result<String> {
         let query = line.split(' ').nth(1).and_then(|path| path.split_once('?')).context("no query")?.1;
         let scope = query.split('&').find_map(|part| part.strip_prefix("scope=")).context("no scope")?;
         let scope = scope.replace("%3A", ":").replace("%2F", "/").replace("%2C", ",");
         let [kind, name, actions] = scope.split(':').collect::<Vec<_>>()[..] else {
-            return Err(anyhow!("{scope}: no scope"));
+            return Err(anyhow!("{scope}: invalid scope"));
         };
         let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
         let claims = json!({
@@ -152,12 +152,12 @@ impl Signer {
     }
 }
 
-/// One part of a compact JWS (RFC 7515 §7.1).
+/// Encodes one part of a compact JWS (RFC 7515 §7.1).
 fn part(bytes: impl AsRef<[u8]>) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// A thread that enters a network namespace stays in it: one for this alone.
+/// Binds on a dedicated thread, because a thread stays in the network namespace it enters.
 fn listen(namespace: &str) -> Result<TcpListener> {
     let namespace = std::fs::File::open(format!("/run/netns/{namespace}"))?;
     let bound = std::thread::spawn(move || -> Result<TcpListener> {
@@ -166,6 +166,6 @@ fn listen(namespace: &str) -> Result<TcpListener> {
     });
     bound
         .join()
-        .map_err(|_| anyhow!("it panicked"))?
+        .map_err(|_| anyhow!("the binding thread panicked"))?
         .with_context(|| format!("the token server cannot listen at {ADDRESS}"))
 }

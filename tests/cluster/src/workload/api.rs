@@ -1,4 +1,4 @@
-//! A client of the Kubernetes API that moves on to the next node when one fails: [`Api`]. It never asks twice by itself.
+//! A Kubernetes API client that fails over to the next node after an error. It never retries a request.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,13 +9,14 @@ use anyhow::{Context, Result};
 use crate::access::Access;
 use crate::connection::{Answer, Connection};
 
-/// How long a request may take before its outcome counts as unknown.
+/// The timeout after which a request's outcome is unknown.
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
-/// After a failed request: what refuses connections would otherwise be asked thousands of times a second.
+/// The pause after a failed request. Otherwise a node that refuses connections would be tried thousands of times per
+/// second.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// One client, at one node at a time.
+/// A client that is connected to one node at a time.
 #[derive(Debug)]
 pub struct Api {
     access: Access,
@@ -25,15 +26,15 @@ pub struct Api {
 }
 
 impl Api {
-    /// A client that begins at this node.
+    /// Creates a client that starts at node index `at`.
     pub fn new(access: Access, nodes: Arc<[SocketAddr]>, at: usize) -> Self {
         Self { access, at: at % nodes.len(), nodes, connection: None }
     }
 
-    /// Asks once.
+    /// Sends one request.
     ///
     /// # Errors
-    /// Where no answer came; the next request goes to the next node.
+    /// Fails if there is no response. The next request then goes to the next node.
     pub fn ask(&mut self, method: &str, path: &str, media: &str, body: &str) -> Result<Answer> {
         let server = self.nodes[self.at];
         let asked = self.connected(server, REQUEST_LIMIT);
@@ -44,10 +45,10 @@ impl Api {
         asked.with_context(|| format!("{method} {path} at {server}"))
     }
 
-    /// Starts a stream; `silence` bounds the time between two lines.
+    /// Starts a stream. `idle_limit` is the maximum time between two lines.
     ///
     /// # Errors
-    /// As [`Api::ask`].
+    /// See [`Api::request`].
     pub fn follow(&mut self, path: &str, silence: Duration) -> Result<(Answer, Connection)> {
         let server = self.nodes[self.at];
         let followed = Connection::open(&self.access, server, silence)
@@ -58,11 +59,11 @@ impl Api {
         followed.with_context(|| format!("GET {path} at {server}"))
     }
 
-    /// Leaves this node for the next.
+    /// Switches to the next node.
     pub fn move_on(&mut self) {
         self.connection = None;
         self.at = (self.at + 1) % self.nodes.len();
-        // awaited: a node that comes back, which tells nobody
+        // awaited: a node's recovery, which nothing signals
         std::thread::sleep(PAUSE);
     }
 
@@ -70,6 +71,6 @@ impl Api {
         if self.connection.is_none() {
             self.connection = Some(Connection::open(&self.access, server, limit)?);
         }
-        self.connection.as_mut().context("it is connected")
+        self.connection.as_mut().context("the connection is open")
     }
 }

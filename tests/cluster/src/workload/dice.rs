@@ -1,16 +1,17 @@
-//! Choices drawn from a seed: [`Dice`]. SplitMix64 (Steele, Lea, Flood: "Fast splittable pseudorandom number generators", 2014).
+//! A seeded random number generator: SplitMix64 (Steele, Lea, Flood: "Fast splittable pseudorandom number generators",
+//! 2014).
 
-/// Draws the same for the same seed.
+/// A deterministic random number generator.
 #[derive(Clone, Debug)]
 pub struct Dice(u64);
 
 impl Dice {
-    /// From a seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// A number below `bound`, which must not be 0.
+    /// Returns a number below `bound`, which must not be 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -18,10 +19,10 @@ impl Dice {
         (mixed ^ (mixed >> 31)) % bound
     }
 
-    /// One of these.
+    /// Picks one element.
     ///
     /// # Panics
-    /// Where there is none.
+    /// Panics if the slice is empty.
     pub fn one<'a, T>(&mut self, of: &'a [T]) -> &'a T {
         let place = self.below(u64::try_from(of.len()).unwrap_or(u64::MAX));
         &of[usize::try_from(place).unwrap_or_default()]

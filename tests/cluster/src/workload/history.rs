@@ -1,34 +1,34 @@
-//! What clients asked, what they were answered, and when: [`History`]. Moments are nanoseconds of one monotonic clock.
+//! The record of client requests and their outcomes. Times are nanoseconds on one monotonic clock.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Instant;
 
-/// What is written: unlike any other of the run. 0 stands for an object that is not there.
+/// A written value, unique within the run. 0 means that the object does not exist.
 pub type Token = u64;
 
-/// What a client asked for.
+/// The kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// A new object; refused where there is one.
+    /// Creates an object. Fails if it exists.
     Create,
-    /// Replaced, if it still has this revision.
+    /// Replaces the object if it still has this revision.
     Update(u64),
-    /// A merge patch, whatever is there.
+    /// Applies an unconditional merge patch.
     Patch,
-    /// Removed.
+    /// Deletes the object.
     Delete,
     /// A linearizable get.
     Read,
 }
 
-/// How it ended.
+/// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// Answered at this moment; the object's revision as far as the answer tells it.
+    /// Acknowledged at this time, with the object's revision if the response has one.
     Answered(u64, Option<u64>),
-    /// The server said that it did not and will not happen.
+    /// Rejected with this status code. The request had no effect and never will.
     Denied(u16),
-    /// Unknown: it may have happened, may yet, or never will.
+    /// Unknown. The request may have taken effect, may do so later, or never.
     Open,
 }
 
@@ -37,23 +37,23 @@ pub enum Ending {
 pub struct Operation {
     /// The object's name.
     pub key: String,
-    /// What.
+    /// The kind of request.
     pub action: Action,
-    /// Written or read; 0 for a delete and where nothing was found.
+    /// The value written or read. 0 for a delete or if nothing was found.
     pub token: Token,
-    /// When it was sent.
+    /// When the request was sent.
     pub called: u64,
-    /// What became of it.
+    /// The request's outcome.
     pub ending: Ending,
 }
 
 impl Operation {
-    /// Whether it changes something.
+    /// Returns whether the operation is a write.
     pub fn writes(&self) -> bool {
         self.action != Action::Read
     }
 
-    /// When it was answered.
+    /// Returns when the operation was acknowledged.
     pub fn answered(&self) -> Option<u64> {
         match self.ending {
             Ending::Answered(at, _) => Some(at),
@@ -62,7 +62,7 @@ impl Operation {
     }
 }
 
-/// All operations of a run, in the order of their calls.
+/// All operations of a run, in the order they were sent.
 #[derive(Debug)]
 pub struct History {
     start: Instant,
@@ -76,12 +76,12 @@ impl Default for History {
 }
 
 impl History {
-    /// A moment as operations tell it.
+    /// Converts an instant to the history's clock.
     pub fn moment(&self, at: Instant) -> u64 {
         u64::try_from(at.saturating_duration_since(self.start).as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Notes that something is asked now; returns its place.
+    /// Records the start of a request and returns its index.
     pub(super) fn call(&self, key: &str, action: Action, token: Token) -> usize {
         let mut operations = self.lock();
         let called = self.moment(Instant::now());
@@ -89,20 +89,20 @@ impl History {
         operations.len() - 1
     }
 
-    /// Notes that it was answered now.
+    /// Records that a request was acknowledged now.
     pub(super) fn answered(&self, place: usize, token: Token, revision: Option<u64>) {
         let mut operations = self.lock();
         operations[place].token = token;
         operations[place].ending = Ending::Answered(self.moment(Instant::now()), revision);
     }
 
-    /// Notes that it surely did not happen.
+    /// Records that a request was definitely rejected.
     pub(super) fn denied(&self, place: usize, code: u16) {
         self.lock()[place].ending = Ending::Denied(code);
     }
 
-    /// All operations so far, looked at in place.
+    /// Locks and returns the operations so far.
     pub(super) fn lock(&self) -> MutexGuard<'_, Vec<Operation>> {
-        self.operations.lock().expect("nobody panics holding it")
+        self.operations.lock().expect("the lock is not poisoned")
     }
 }

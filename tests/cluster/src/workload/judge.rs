@@ -1,43 +1,45 @@
-//! What must hold of a run, whatever died meanwhile: [`judge`]. Each function judges one sentence.
+//! Checks the invariants that must hold for a run, whatever failed during it. Each function checks one invariant.
 //!
-//! The revision of an object is the order in which the store applied writes, so it is the witness that a search for a
-//! linearization (Wing and Gong, 1993) would have to find: reads follow the write whose revision they tell, and real time must
-//! agree. That is decided in the time of a sort, for runs of any length. What has no witness is wrong, and what has one is
-//! linearizable: linearizability is local to each object (Herlihy and Wing, 1990, theorem 1).
+//! Revisions give the order in which the store applied writes, so they are the witness that a linearization search
+//! (Wing and Gong, 1993) would have to find. Each read must follow the write whose revision it returns, and the order
+//! must agree with real time. Checking this costs one sort, for runs of any length.
+//!
+//! A history without such a witness is wrong. One with a witness is linearizable, because linearizability is local to
+//! each object (Herlihy and Wing, 1990, theorem 1).
 
 use std::collections::{BTreeMap, HashMap};
 
 use super::history::{Action, Ending, Operation, Token};
 use super::watcher::{Event, Told};
 
-/// All that is known of a run.
+/// Everything recorded during a run.
 #[derive(Clone, Debug, Default)]
 pub struct Record {
-    /// What clients asked and were answered.
+    /// The clients' requests and outcomes.
     pub operations: Vec<Operation>,
-    /// What watchers were told.
+    /// The events that each watcher received.
     pub watchers: Vec<Told>,
-    /// At the end, what each node that runs shows: revision and token of each object.
+    /// The final revision and token of each object, on each running node.
     pub finals: Vec<BTreeMap<String, (u64, Token)>>,
 }
 
-/// Breaches that are told of each sentence; more would not say more.
+/// The number of violations reported per invariant.
 const SHOWN: usize = 5;
 
-/// All breaches, few of each sentence.
+/// Returns the first few violations of each invariant.
 pub fn judge(record: &Record) -> Vec<String> {
     let sentences = [watches_are_complete, nothing_is_lost, nothing_is_applied_twice, reads_are_linearizable];
     sentences.iter().flat_map(|sentence| sentence(record).into_iter().take(SHOWN)).collect()
 }
 
-/// Each watcher was told all changes once, in order; they lead to what every node shows in the end.
+/// Every watcher received every change once and in order, and the changes lead to every node's final state.
 fn watches_are_complete(record: &Record) -> Vec<String> {
     let mut wrong: Vec<String> = record.watchers.iter().flat_map(|told| told.wrong.iter().cloned()).collect();
     let all = changes(record);
     for (number, told) in record.watchers.iter().enumerate() {
         let place = all.iter().zip(&told.events).take_while(|(one, other)| one == other).count();
         if place < all.len() {
-            wrong.push(format!("watcher {number} was not told {:?}, but {:?}", all[place], told.events.get(place)));
+            wrong.push(format!("watcher {number} did not receive {:?}; it received {:?}", all[place], told.events.get(place)));
         }
     }
     let mut last: BTreeMap<&str, (u64, Token)> = BTreeMap::new();
@@ -51,19 +53,19 @@ fn watches_are_complete(record: &Record) -> Vec<String> {
         let differs = |key: &&str| shown.get(*key) != last.get(*key);
         let names = shown.keys().map(String::as_str).chain(last.keys().copied());
         let found = names.filter(differs).map(|key| {
-            format!("node {number} shows {key} as {:?}, watchers were told {:?}", shown.get(key), last.get(key))
+            format!("node {number} shows {key} as {:?}, but watchers received {:?}", shown.get(key), last.get(key))
         });
         wrong.extend(found);
     }
     wrong
 }
 
-/// The longest account of what was changed. The others are compared with it.
+/// Returns the longest event sequence, which the others are compared with.
 fn changes(record: &Record) -> &[Event] {
     record.watchers.iter().map(|told| told.events.as_slice()).max_by_key(|events| events.len()).unwrap_or_default()
 }
 
-/// What was acknowledged happened, under the revision that was told; what was denied did not.
+/// Every acknowledged write happened at the reported revision, and no rejected write happened.
 fn nothing_is_lost(record: &Record) -> Vec<String> {
     let happened: HashMap<(&str, Token), u64> =
         changes(record).iter().map(|event| ((event.key.as_str(), event.token), event.revision)).collect();
@@ -83,7 +85,7 @@ fn nothing_is_lost(record: &Record) -> Vec<String> {
     record.operations.iter().filter(|operation| operation.writes()).filter_map(judge).collect()
 }
 
-/// Every change was asked for, and appears once.
+/// Every change was requested and appears once.
 fn nothing_is_applied_twice(record: &Record) -> Vec<String> {
     let mut asked: HashMap<(&str, Token), usize> = HashMap::new();
     for operation in record.operations.iter().filter(|operation| operation.writes()) {
@@ -92,7 +94,7 @@ fn nothing_is_applied_twice(record: &Record) -> Vec<String> {
     let mut wrong = Vec::new();
     for event in changes(record) {
         match asked.get_mut(&(event.key.as_str(), event.token)) {
-            None => wrong.push(format!("nobody asked for {event:?}")),
+            None => wrong.push(format!("unrequested change: {event:?}")),
             Some(0) => wrong.push(format!("applied twice: {event:?}")),
             Some(left) => *left -= 1,
         }
@@ -100,7 +102,7 @@ fn nothing_is_applied_twice(record: &Record) -> Vec<String> {
     wrong
 }
 
-/// Revisions agree with real time, reads with the revisions they tell, and an update with the one it replaced.
+/// Revisions agree with real time, reads match their revisions, and updates replace the revision they name.
 fn reads_are_linearizable(record: &Record) -> Vec<String> {
     let mut objects: BTreeMap<&str, (Vec<&Operation>, Versions)> = BTreeMap::new();
     for event in changes(record) {
@@ -112,13 +114,13 @@ fn reads_are_linearizable(record: &Record) -> Vec<String> {
     objects.into_values().flat_map(|(operations, versions)| one_object(operations, &versions)).collect()
 }
 
-/// Revisions and contents of an object, in order. Before the first it is not there.
+/// An object's revisions and values, in order. It does not exist before the first.
 type Versions = Vec<(u64, Token)>;
 
 fn one_object(mut operations: Vec<&Operation>, versions: &Versions) -> Vec<String> {
     operations.sort_by_key(|operation| operation.called);
     let mut wrong = Vec::new();
-    // Revisions that answers brought to light, by the moment of the answer.
+    // The revisions that responses revealed, with the time of each response.
     let mut answered: Vec<(u64, u64)> = Vec::new();
     let mut known = Floor::default();
     for operation in operations {
@@ -126,13 +128,13 @@ fn one_object(mut operations: Vec<&Operation>, versions: &Versions) -> Vec<Strin
         let floor = known.before(operation.called, &mut answered);
         match placed(operation, versions, floor) {
             Ok(revision) => answered.push((at, revision)),
-            Err(why) => wrong.push(format!("{why}, {floor} was known before: {operation:?}")),
+            Err(why) => wrong.push(format!("{why}; revision {floor} was already known: {operation:?}")),
         }
     }
     wrong
 }
 
-/// The newest revision that was known at a moment; moments only rise.
+/// The newest revision known at a point in time. Times must be queried in increasing order.
 #[derive(Default)]
 struct Floor(u64);
 
@@ -149,7 +151,7 @@ impl Floor {
     }
 }
 
-/// The revision at which an answered operation took place, as early as the answer and what was known allow.
+/// Returns the earliest revision at which an acknowledged operation can have taken effect.
 fn placed(operation: &Operation, versions: &Versions, floor: u64) -> Result<u64, &'static str> {
     let fits = |revision: u64| if operation.writes() { revision > floor } else { revision >= floor };
     let told = match operation.ending {
@@ -166,12 +168,12 @@ fn placed(operation: &Operation, versions: &Versions, floor: u64) -> Result<u64,
         }
     };
     let explains = |(revision, token): &(u64, Token)| *token == operation.token && fits(*revision);
-    let (revision, _) = found.filter(explains).ok_or("no version explains the answer")?;
+    let (revision, _) = found.filter(explains).ok_or("no version explains the response")?;
     let place = versions.partition_point(|(one, _)| *one < revision);
     replaced(operation.action, place.checked_sub(1).map(|place| versions[place])).map(|()| revision)
 }
 
-/// Whether a write may have replaced this version.
+/// Checks that a write could have replaced this version.
 fn replaced(action: Action, before: Option<(u64, Token)>) -> Result<(), &'static str> {
     match (action, before) {
         (Action::Update(base), before) if before.map(|(revision, _)| revision) != Some(base) => {

@@ -1,4 +1,4 @@
-//! What a run came to, in figures and breaches: [`Report`].
+//! The statistics and violations of a run.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,32 +6,32 @@ use std::time::Duration;
 use super::history::{Ending, Operation};
 use super::judge::{Record, judge};
 
-/// A judged run.
+/// The results of a checked run.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// What the judge found.
+    /// The violations found.
     pub wrong: Vec<String>,
-    /// Writes acknowledged.
+    /// The number of acknowledged writes.
     pub written: usize,
-    /// Reads answered.
+    /// The number of successful reads.
     pub read: usize,
-    /// Requests refused, conflicts left out.
+    /// The number of rejected requests, excluding conflicts.
     pub refused: usize,
-    /// Requests whose outcome stayed unknown.
+    /// The number of requests with an unknown outcome.
     pub open: usize,
-    /// Changes told to one watcher.
+    /// The most events that one watcher received.
     pub told: usize,
-    /// Streams that the watchers needed.
+    /// The number of watch streams opened.
     pub streams: usize,
-    /// Nodes that were compared at the end.
+    /// The number of nodes compared at the end.
     pub nodes: usize,
-    /// The longest times without an acknowledged write, longest first.
+    /// The longest periods without an acknowledged write, longest first.
     pub gaps: Vec<Duration>,
-    /// From the first request to the last.
+    /// The time from the start to the last request.
     pub lasted: Duration,
 }
 
-/// Gaps that are kept.
+/// The number of gaps retained.
 const GAPS: usize = 64;
 
 impl Report {
@@ -53,7 +53,7 @@ impl Report {
         }
     }
 
-    /// Share of the time in which writes were acknowledged no more than a second apart.
+    /// Returns the fraction of time in which writes were acknowledged at most one second apart.
     pub fn availability(&self) -> f64 {
         let second = Duration::from_secs(1);
         let without: Duration = self.gaps.iter().map(|gap| gap.saturating_sub(second)).sum();
@@ -66,8 +66,9 @@ impl fmt::Display for Report {
         let Self { written, read, refused, open, told, streams, nodes, .. } = self;
         write!(
             f,
-            "{written} writes and {read} reads in {:.0?}, {refused} refused, {open} unknown; {told} changes told over \
-             {streams} streams; {nodes} nodes compared; longest gap {:.2?}; available {:.2} %; {} wrong",
+            "{written} writes and {read} reads in {:.0?}, {refused} rejected, {open} unknown; {told} events \
+             over {streams} streams; {nodes} nodes compared; longest gap {:.2?}; available {:.2} %; {} \
+             violations",
             self.lasted,
             self.gaps.first().copied().unwrap_or_default(),
             100.0 * self.availability(),
@@ -85,7 +86,7 @@ fn gaps(operations: &[Operation]) -> Vec<Duration> {
     gaps
 }
 
-/// The value below which this many percent lie: `percentile(&times, 99)`. Zero of none.
+/// Returns a percentile, as in `percentile(&times, 99)`, or zero if there are no samples.
 pub fn percentile(times: &[Duration], percent: usize) -> Duration {
     let mut sorted = times.to_vec();
     sorted.sort_unstable();

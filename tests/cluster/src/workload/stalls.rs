@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use super::{Operation, Workload};
 
 impl Workload {
-    /// The periods so far, counted from the workload's start, that went longer than `limit` without an acknowledged write.
-    /// Time within `without_quorum` does not count.
+    /// Returns the periods longer than `limit` without an acknowledged write, relative to the workload's start. Time
+    /// within `without_quorum` does not count.
     pub fn stalls(&self, limit: Duration, without_quorum: &[Range<Instant>]) -> Vec<Range<Duration>> {
         let offset = |at: Instant| Duration::from_nanos(self.history.moment(at));
         let excused: Vec<_> = without_quorum.iter().map(|period| offset(period.start)..offset(period.end)).collect();
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_gap_is_a_stall_unless_the_quorum_was_down() {
+    fn long_gap_is_stall_unless_quorum_was_down() {
         let seconds = Duration::from_secs;
         let check = |writes: &[u64], excused: &[(u64, u64)], expected: &[(u64, u64)]| {
             let ranges =

@@ -1,4 +1,4 @@
-//! How a [`Workload`] reaches the two kinds of clusters that tests have.
+//! Starts a [`Workload`] on either kind of test cluster.
 
 use std::net::SocketAddr;
 
@@ -8,10 +8,10 @@ use super::{Load, Workload};
 use crate::{Cluster, Sandbox};
 
 impl Cluster {
-    /// Clients at all nodes.
+    /// Starts a workload on all nodes.
     ///
     /// # Errors
-    /// As [`Workload::start`].
+    /// See [`Workload::start`].
     pub fn work(&self, load: Load) -> Result<Workload> {
         let nodes: Vec<SocketAddr> = self.nodes.iter().map(|node| node.ports.api).collect();
         let first = self.nodes.first().context("a cluster has nodes")?;
@@ -20,18 +20,18 @@ impl Cluster {
 }
 
 impl Sandbox {
-    /// Clients at all nodes.
+    /// Starts a workload on all nodes.
     ///
     /// # Errors
-    /// As [`Workload::start`].
+    /// See [`Workload::start`].
     pub fn work(&self, load: Load) -> Result<Workload> {
         self.work_at(&self.names(), load)
     }
 
-    /// Clients at these nodes.
+    /// Starts a workload on these nodes.
     ///
     /// # Errors
-    /// As [`Workload::start`].
+    /// See [`Workload::start`].
     pub fn work_at(&self, nodes: &[String], load: Load) -> Result<Workload> {
         let servers = nodes.iter().map(|node| Ok(self.access(node)?.server)).collect::<Result<Vec<_>>>()?;
         let path = self.root().join(format!("{}.kubeconfig", nodes.first().context("a sandbox has nodes")?));

@@ -1,4 +1,4 @@
-//! A client that lists once and watches from there, through whatever node serves it: [`Watcher`].
+//! A client that lists once and then watches, failing over between nodes.
 //! Spec: <https://kubernetes.io/docs/reference/using-api/api-concepts/#efficient-detection-of-changes>.
 
 use std::sync::Arc;
@@ -13,47 +13,47 @@ use super::api::Api;
 use super::history::Token;
 use super::writer::token;
 
-/// Longest silence of a stream: a node that stands still keeps its connections open.
+/// The idle timeout of a stream. A paused node keeps its connections open.
 const SILENCE: Duration = Duration::from_secs(4);
 
-/// Prefixes of the names of our objects; others live in the namespace, too.
+/// The name prefixes of the workload's objects. The namespace also has others.
 const OURS: [&str; 3] = ["register-", "own-", "mark-"];
 
-/// One change of one object, as it was told.
+/// One watch event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     /// The revision of the change.
     pub revision: u64,
     /// The object's name.
     pub key: String,
-    /// What it holds now; 0 where it was removed.
+    /// The new value, or 0 if the object was deleted.
     pub token: Token,
 }
 
-/// What one watcher was told.
+/// What one watcher received.
 #[derive(Clone, Debug, Default)]
 pub struct Told {
-    /// In the order told, over all its streams.
+    /// The events in the order received, over all streams.
     pub events: Vec<Event>,
-    /// What no watch may do: a change told late or again, a revision that is gone.
+    /// Watch violations: late or repeated events, or a compacted revision.
     pub wrong: Vec<String>,
-    /// Streams that it needed.
+    /// The number of streams opened.
     pub streams: usize,
 }
 
-/// One watcher.
+/// A watching client.
 #[derive(Debug)]
 pub(super) struct Watcher {
     api: Api,
     told: Told,
-    /// Everything up to it was told.
+    /// The revision up to which all events were received.
     at: u64,
-    /// The run ends once this was told; 0 while that is not known.
+    /// The final revision of the run, or 0 until it is known.
     end: Arc<AtomicU64>,
 }
 
 impl Watcher {
-    /// Lists once. The namespace must hold nothing of ours yet.
+    /// Lists once. The namespace must not contain workload objects yet.
     pub(super) fn new(mut api: Api, end: Arc<AtomicU64>) -> Result<Self> {
         let answer = api.ask("GET", COLLECTION, "application/json", "")?;
         let list = answer.json();
@@ -61,19 +61,19 @@ impl Watcher {
         let at = list["metadata"]["resourceVersion"].as_str().context("the list has a revision")?.parse()?;
         let items = list["items"].as_array().context("the list has items")?;
         let ours = items.iter().filter(|one| is_ours(one["metadata"]["name"].as_str().unwrap_or_default())).count();
-        ensure!(ours == 0, "{ours} objects are there already");
+        ensure!(ours == 0, "{ours} workload objects already exist");
         Ok(Self { api, told: Told::default(), at, end })
     }
 
-    /// Watches until the end was told, and `limit` longer at most once it is known.
+    /// Watches up to the final revision, for at most `limit` after that revision is known.
     pub(super) fn run(mut self, limit: Duration) -> Told {
         let mut deadline = None;
         while !self.is_done() {
-            // A stream may end for any reason: what counts is that the next one goes on where it stopped.
+            // A stream may end for any reason, as long as the next one resumes where it stopped.
             let _ = self.stream();
             if self.end.load(Ordering::Acquire) > 0 && Instant::now() > *deadline.get_or_insert(Instant::now() + limit)
             {
-                self.told.wrong.push(format!("stands at {} {limit:?} after the end", self.at));
+                self.told.wrong.push(format!("stuck at revision {} for {limit:?} after the end", self.at));
                 break;
             }
         }
@@ -114,7 +114,7 @@ impl Watcher {
         let key = object["metadata"]["name"].as_str().unwrap_or_default();
         let in_order = if kind == "BOOKMARK" { revision >= self.at } else { revision > self.at };
         if !in_order {
-            self.told.wrong.push(format!("{kind} {key} at {revision} was told after {}", self.at));
+            self.told.wrong.push(format!("{kind} {key} at revision {revision} arrived after revision {}", self.at));
         }
         self.at = self.at.max(revision);
         if kind != "BOOKMARK" && is_ours(key) {
@@ -126,7 +126,7 @@ impl Watcher {
 
     fn refused(&mut self, code: u16) {
         if code == 410 {
-            self.told.wrong.push(format!("revision {} is gone: changes were missed", self.at));
+            self.told.wrong.push(format!("revision {} was compacted: changes were missed", self.at));
         }
     }
 }

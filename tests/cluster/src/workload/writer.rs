@@ -1,7 +1,7 @@
-//! A client that writes and reads registers and makes objects that it later removes: [`Writer`].
+//! A client that reads and writes shared registers, and creates and deletes objects of its own.
 //!
-//! Writers meet at the registers, so that an update may find its revision taken and a patch applied twice would undo another's.
-//! Nothing is asked twice: what was not answered stays unknown, and the judge makes of it what watchers were told.
+//! Writers contend on the registers, so an update can conflict, and a patch applied twice would undo another write.
+//! Requests are never retried. An unanswered request stays unknown, and the checker resolves it from the watch events.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,19 +14,19 @@ use super::history::{Action, History, Token};
 use super::{COLLECTION, REGISTERS};
 use crate::connection::Answer;
 
-/// Objects of its own that a writer keeps; older ones it removes.
+/// The number of its own objects that a writer keeps. It deletes older ones.
 const KEPT: usize = 12;
 
 const JSON: &str = "application/json";
 const MERGE: &str = "application/merge-patch+json";
 
-/// One writer. Tokens hold its number, so that they are unlike all others'.
+/// A writing client. Its tokens contain its number, which makes them unique.
 #[derive(Debug)]
 pub(super) struct Writer {
     pub(super) api: Api,
     pub(super) history: Arc<History>,
     pub(super) dice: Dice,
-    /// Unlike any other's.
+    /// The writer's unique number.
     number: u64,
     written: u64,
     own: VecDeque<String>,
@@ -38,7 +38,7 @@ impl Writer {
         Self { api, history, dice, number, written: 0, own: VecDeque::new() }
     }
 
-    /// One request or two.
+    /// Performs one random operation, which takes one or two requests.
     pub(super) fn turn(&mut self) {
         let register = register(self.dice.below(REGISTERS));
         match self.dice.below(10) {
@@ -55,7 +55,7 @@ impl Writer {
         self.read(&register);
     }
 
-    /// Creates an object; returns its revision when that is known to have happened.
+    /// Creates an object, and returns its revision if the write was acknowledged.
     pub(super) fn create(&mut self, key: &str) -> Option<u64> {
         let token = self.token();
         let body = object(key, token, None);
@@ -75,7 +75,7 @@ impl Writer {
         self.write(key, Action::Update(revision), token, ("PUT", &path(key), JSON), &body);
     }
 
-    /// Creates one and reads it through the next node: what was acknowledged by one is there for all.
+    /// Creates an object and reads it through the next node. An acknowledged write must be visible on every node.
     fn create_own(&mut self) {
         let key = format!("own-{}-{}", self.number, self.written);
         if self.create(&key).is_some() {
@@ -97,13 +97,13 @@ impl Writer {
         if !self.settle(place, &answer) {
             return None;
         }
-        // A delete's answer is a Status, which names no revision.
+        // A delete returns a Status, which has no revision.
         let revision = (action != Action::Delete).then(|| revision(&answer)).flatten();
         self.history.answered(place, token, revision);
         revision
     }
 
-    /// The revision of what was found.
+    /// Reads an object and returns its revision.
     fn read(&mut self, key: &str) -> Option<u64> {
         let place = self.history.call(key, Action::Read, 0);
         let answer = self.api.ask("GET", &path(key), JSON, "").ok()?;
@@ -119,11 +119,11 @@ impl Writer {
         found
     }
 
-    /// Whether it succeeded; what surely did not is noted.
+    /// Returns whether the request succeeded, and records a definite rejection.
     fn settle(&mut self, place: usize, answer: &Answer) -> bool {
         match answer.code {
             200..=299 => return true,
-            // 503 and 507 say that the write was not accepted; 504 says that nobody knows.
+            // 503 and 507 mean that the write was not accepted. After 504 the outcome is unknown.
             400..=499 | 503 | 507 => self.history.denied(place, answer.code),
             _ => {}
         }
@@ -139,12 +139,12 @@ impl Writer {
     }
 }
 
-/// A register's name.
+/// Returns a register's name.
 pub(super) fn register(number: u64) -> String {
     format!("register-{number}")
 }
 
-/// What an object holds; 0 where it holds nothing of ours.
+/// Returns an object's token, or 0 if it has none.
 pub(super) fn token(object: &serde_json::Value) -> Token {
     object["data"]["token"].as_str().and_then(|text| text.parse().ok()).unwrap_or(0)
 }

@@ -1,5 +1,5 @@
-//! Two clocks are ten minutes off, one ahead and one behind, the leader's being one of them: `mesh check` tells, and nothing else
-//! happens. Agreement and liveness go by spans of time, which nobody can set.
+//! Skews two clocks by ten minutes in opposite directions, one of them the leader's. `mesh check` must report it, and
+//! nothing else may change, because consensus and liveness use monotonic time.
 
 use std::time::{Duration, Instant};
 
@@ -7,22 +7,22 @@ use anyhow::{Context, Result, ensure};
 use cluster::{Kubectl, Sandbox, Workload, eventually};
 use serde_json::Value;
 
-/// How far a clock is off.
+/// The clock skew.
 const MINUTES: i64 = 10;
 
-/// What a slow machine may add to a reading, in seconds.
+/// The tolerance for a reading on a slow machine, in seconds.
 const SLACK: i64 = 60;
 
-/// How long the clocks stay off: longer than it takes to find a silent node dead.
+/// How long the skew lasts: longer than it takes to declare an unreachable node dead.
 const HOLD: Duration = Duration::from_secs(4);
 
-/// How long a change may take to be seen on a busy machine.
+/// How long a change may take to be reported on a busy machine.
 const SEEN: Duration = Duration::from_secs(60);
 
-/// What is made to see whose time it carries.
+/// An object that is created to see which clock sets its timestamp.
 const MADE: &str = r#"{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "timed-"}}"#;
 
-/// Metrics that rise when somebody is elected, falls silent or is not reached any more.
+/// The metrics that increase on an election or when a node becomes unreachable.
 const COUNTED: [&str; 4] = [
     "etcd_server_leader_changes_seen_total ",
     "mesh_consensus_term ",
@@ -30,7 +30,7 @@ const COUNTED: [&str; 4] = [
     "mesh_dataplane_withdrawals_total ",
 ];
 
-/// What must not change: who leads since when, and since when nodes and pods are as they are.
+/// The state that must not change: the leader and term, and the readiness of nodes and pods.
 #[derive(Debug, PartialEq)]
 struct Peace {
     agreement: Vec<(Value, Value)>,
@@ -65,7 +65,7 @@ impl Peace {
     }
 }
 
-/// Whether it is ready, and since when.
+/// Returns the Ready condition's status and transition time.
 fn ready(object: &Value) -> Value {
     let conditions = object["status"]["conditions"].as_array().map(Vec::as_slice).unwrap_or_default();
     conditions.iter().find(|one| one["type"] == "Ready").map_or(Value::Null, |one| {
@@ -74,12 +74,12 @@ fn ready(object: &Value) -> Value {
     })
 }
 
-/// The leader is ahead and a follower behind, then the other way round.
+/// Sets the leader's clock ahead and a follower's behind, then the reverse.
 pub(crate) fn off(sandbox: &Sandbox, kubectl: &Kubectl, workload: &Workload) -> Result<()> {
     [MINUTES, -MINUTES].into_iter().try_for_each(|ahead| round(sandbox, kubectl, workload, ahead))
 }
 
-/// The leader is so many minutes ahead and a follower as many behind, for a while.
+/// Temporarily sets the leader's clock `ahead` minutes ahead, and a follower's as far behind.
 fn round(sandbox: &Sandbox, kubectl: &Kubectl, workload: &Workload, ahead: i64) -> Result<()> {
     sandbox.chaos("heal")?;
     let before = Peace::of(sandbox, kubectl)?;
@@ -91,7 +91,7 @@ fn round(sandbox: &Sandbox, kubectl: &Kubectl, workload: &Workload, ahead: i64) 
     told(sandbox, &leader, follower, -2 * ahead * 60)?;
     written(sandbox, &leader, ahead * 60)?;
     written(sandbox, follower, -ahead * 60)?;
-    // awaited: the length of the fault itself
+    // awaited: the duration of the fault
     std::thread::sleep(HOLD);
     let gap = workload.next_write(since, SEEN)?;
     println!("    {leader} {ahead:+} min, {follower} {:+} min; next write after {gap:.2?}", -ahead);
@@ -102,20 +102,20 @@ fn round(sandbox: &Sandbox, kubectl: &Kubectl, workload: &Workload, ahead: i64) 
         Ok(())
     })?;
     let after = Peace::of(sandbox, kubectl)?;
-    ensure!(after == before, "something happened:\n{before:#?}\n{after:#?}");
+    ensure!(after == before, "the cluster state changed:\n{before:#?}\n{after:#?}");
     Ok(())
 }
 
-/// The line of `mesh check` about clocks.
+/// Returns the clock check from `mesh check`.
 fn clock_line(sandbox: &Sandbox, node: &str) -> Result<Value> {
     let ended = sandbox.on(node, "check -o json").limit(SEEN).run()?;
-    let lines: Vec<Value> = serde_json::from_str(&ended.stdout).with_context(|| format!("no lines: {ended}"))?;
-    lines.into_iter().find(|line| line["name"] == "clock").context("no line about clocks")
+    let lines: Vec<Value> = serde_json::from_str(&ended.stdout).with_context(|| format!("invalid JSON output: {ended}"))?;
+    lines.into_iter().find(|line| line["name"] == "clock").context("no clock check")
 }
 
-/// Waits until one node's check fails with how far the other's clock is ahead, in seconds.
+/// Waits until a node's clock check fails and reports the other node's offset, in seconds.
 fn told(sandbox: &Sandbox, node: &str, other: &str, ahead: i64) -> Result<()> {
-    eventually(&format!("{node} tells the clock of {other}"), SEEN, || {
+    eventually(&format!("{node} reports the clock offset of {other}"), SEEN, || {
         let line = clock_line(sandbox, node)?;
         let figure = line["figure"].as_str().unwrap_or_default();
         let millis =
@@ -126,12 +126,12 @@ fn told(sandbox: &Sandbox, node: &str, other: &str, ahead: i64) -> Result<()> {
     })
 }
 
-/// What this node writes carries its own time, so many seconds ahead of this machine's.
+/// Checks that a node's writes have its own time, `ahead` seconds ahead of the host's.
 fn written(sandbox: &Sandbox, node: &str, ahead: i64) -> Result<()> {
     let kubectl = sandbox.newest(node);
     let make = "create -f - -o jsonpath={.metadata.creationTimestamp}";
     let made: jiff::Timestamp = kubectl.prints(make, MADE, &[])?.trim().parse()?;
     let off = made.as_second() - jiff::Timestamp::now().as_second();
-    ensure!((off - ahead).abs() < SLACK, "{node} wrote {made}, {off} s from here");
+    ensure!((off - ahead).abs() < SLACK, "{node} wrote {made}, {off} s from the host's time");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The commands, and what each must print. `NS` stands for the namespace of the run.
+//! kubectl commands and their expected output. `NS` is replaced with the run's namespace.
 
 use std::path::Path;
 
@@ -16,7 +16,7 @@ const EVENT: &str = "apiVersion: v1\nkind: Event\nmetadata:\n  name: event.1\nin
 const REPLACED: &str = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: made\ndata:\n  only: this\n";
 const TWO: &str = "apiVersion: v1\nkind: List\nitems:\n- {apiVersion: v1, kind: ConfigMap, metadata: {name: l1, labels: {in: list}}, data: {z: '9'}}\n- {apiVersion: v1, kind: Secret, metadata: {name: l2, labels: {in: list}}, stringData: {p: plain}}\n";
 
-/// Topics in order; later ones build on earlier ones.
+/// The topics in order. Later ones depend on earlier ones.
 pub(crate) const TOPICS: &[(&str, &[Row])] = &[
     ("create and get", CREATES),
     ("apply", APPLIES),
@@ -25,7 +25,7 @@ pub(crate) const TOPICS: &[(&str, &[Row])] = &[
     ("selectors and sorting", SELECTORS),
     ("describe", DESCRIBES),
     ("discovery and explain", DISCOVERY),
-    ("who may do what", AUTH),
+    ("authorization", AUTH),
 ];
 
 const CREATES: &[Row] = &[
@@ -213,7 +213,7 @@ const AUTH: &[Row] = &[
     row("get role reader -n NS -o jsonpath={.rules[*].resources}", &["configmaps", "pods"]),
 ];
 
-/// Last of all.
+/// These run last.
 pub(crate) const DELETES: &[Row] = &[
     row("delete configmap made -n NS", &["configmap \"made\" deleted"]),
     row("delete configmap made -n NS --ignore-not-found", &["!deleted"]),
@@ -226,7 +226,7 @@ pub(crate) const DELETES: &[Row] = &[
     row("get configmaps -A --field-selector metadata.namespace=NS -o name", &["!configmap"]),
 ];
 
-/// `edit` through an editor that is a script: a change, no change, and a change the server refuses.
+/// Tests `edit` with a script as the editor, once with a change and once without.
 pub(crate) fn edit(kubectl: &Kubectl, root: &Path, namespace: &str) -> Result<()> {
     let editor = |name: &str, script: &str| -> Result<Kubectl> {
         let path = root.join(format!("{namespace}-{name}.sh"));

@@ -1,11 +1,11 @@
-//! What a node does by itself: it answers at its kubelet's port, and runs the pods of its files.
+//! Tests the kubelet API and static pods.
 
 use std::fs;
 
 use anyhow::{Result, ensure};
 use cluster::{Kubectl, Row, Sandbox, becomes, row};
 
-/// Somebody who may read what is measured, as metrics-server.
+/// A ServiceAccount that may read node metrics, like metrics-server.
 const SCRAPER: &[Row] = &[
     row("create serviceaccount scraper -n NS", &["created"]),
     row("create clusterrole scraper --verb=get --resource=nodes/metrics,nodes/stats", &["created"]),
@@ -19,9 +19,9 @@ pub(crate) fn asked(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     kubectl.prints(&format!("{through}/healthz"), "", &["ok"])?;
     kubectl.prints(&format!("{through}/stats/summary"), "", &["\"nodeName\":\"node-", "\"name\":\"whole\""])?;
     kubectl.prints(&format!("{through}/containerLogs/a/whole/main"), "", &["started in"])?;
-    // The certificate is one that all clients of the API trust.
+    // The serving certificate is trusted by all API clients.
     let token = kubectl.prints("create token scraper -n a", "", &["eyJ"])?;
-    // Else the administrator's certificate would count.
+    // Otherwise kubectl would send the administrator's certificate.
     kubectl.prints("config set-credentials nobody", "", &["set"])?;
     let port = format!("--server=https://{}:10250", sandbox.address(&node)?);
     let own = format!("{port} --user=nobody --token={}", token.trim());
@@ -37,7 +37,7 @@ pub(crate) fn asked(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
         &["container_cpu_usage_seconds_total{cpu=\"total\","],
     )?;
     kubectl.refuses(&format!("get --raw /pods {own}"), "", &["Forbidden"])?;
-    // An administrator has a certificate.
+    // An administrator authenticates with a certificate.
     kubectl.prints(&format!("get --raw /pods {port}"), "", &["\"name\":\"whole\""])?;
     kubectl.prints(&format!("get --raw /logs/containers/ {port}"), "", &["whole_a_main-"])?;
     let stranger = format!("get --raw /metrics {port} --user=nobody --token=none");
@@ -52,7 +52,7 @@ spec:
   containers: [{ name: c, image: \"mesh.test/busybox:1\", command: [sh, -c, \"echo by myself; sleep 1000\"] }]
 ";
 
-/// A file is a pod for as long as it is there, whatever is done to its mirror.
+/// Checks that a static pod runs as long as its file exists, even if its mirror pod is deleted.
 pub(crate) fn files(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     const ID: &str = "get -n a pod own-node-1 -o jsonpath={.status.containerStatuses[0].containerID}";
     let folder = sandbox.home("node-1").join("static-pods");
@@ -64,7 +64,7 @@ pub(crate) fn files(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     row("delete -n NS pod own-node-1", &["deleted"]).run(kubectl, "a")?;
     becomes("get -n NS pod own-node-1", &["1/1", "Running"]).run(kubectl, "a")?;
     let after = kubectl.prints(ID, "", &["containerd://"])?;
-    ensure!(before == after, "the container was {before} and is {after}");
+    ensure!(before == after, "the container changed from {before} to {after}");
     fs::remove_file(folder.join("own.yaml"))?;
     becomes("get -n NS pods", &["!own-node-1"]).run(kubectl, "a")
 }

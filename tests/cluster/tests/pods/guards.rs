@@ -1,4 +1,5 @@
-//! How a node guards itself: settings of all kubelets, kernel settings, the disk, parts of volumes; and what others say it has.
+//! Tests how a node protects itself: cluster-wide kubelet settings, sysctls, disk limits and subPaths. Also tests
+//! extended resources that clients add to a node.
 
 use cluster::{Row, becomes, row, with};
 
@@ -16,7 +17,7 @@ data:
     allowedUnsafeSysctls: ["kernel.msg*", "vm.*"]
 "#;
 
-/// Set before any pod is there.
+/// Applied before any pod exists.
 pub(crate) const SETTINGS: &[Row] = &[
     with("apply -f -", CONFIG, &["configmap/kubelet-config created"]),
     becomes("get events", &["InvalidKubeletConfig", "the sysctls \"vm.*\" are not known to be namespaced"]),
@@ -26,7 +27,7 @@ pub(crate) const SETTINGS: &[Row] = &[
     ),
 ];
 
-/// What pods get, and what they don't.
+/// What pods are allowed and denied.
 pub(crate) const GUARDED: &[Row] = &[
     with("apply -n NS -f -", PODS, &["pod/tuned created"]),
     row("wait -n NS --for=condition=Ready pod/tuned --timeout=90s", &["condition met"]),
@@ -47,12 +48,12 @@ pub(crate) const GUARDED: &[Row] = &[
     ),
     becomes("exec -n NS parts -c within -- cat /in/file /file", &["here\nhere\n"]),
     row("exec -n NS parts -c within -- ls /all/of", &["parts"]),
-    // What was found stays, whatever its path leads to now.
+    // A resolved subPath stays mounted even if its path now leads elsewhere.
     row(
         "exec -n NS parts -c within -- sh -c 'mv /all/in /all/was; ln -s /etc /all/in; touch /in/new; ls /all/was'",
         &["new"],
     ),
-    // The table shows how its container ended instead.
+    // The table would show the container's exit status instead.
     becomes("get -n NS pod fills-a-volume -o 'jsonpath={.status.phase} {.status.reason}'", &["Failed Evicted"]),
     row("describe -n NS pod fills-a-volume", &["Usage of EmptyDir volume \"scratch\" exceeds the limit \"1Mi\"."]),
     becomes("get -n NS events", &["Evicted"]),

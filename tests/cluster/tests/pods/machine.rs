@@ -1,4 +1,4 @@
-//! What pods take of a machine: ports, devices, CPUs; and who has to yield.
+//! Tests the node resources that pods use (ports, devices, CPU), and preemption and eviction.
 
 use std::fs;
 
@@ -21,7 +21,7 @@ spec:
       resources: { limits: { example.com/dongle: 1 } }
 "#;
 
-/// The quota of a container's CPU time, in either version of control groups.
+/// Reads a container's CPU quota under cgroup v1 or v2.
 const QUOTA: &str =
     "exec -n NS ported -- sh -c 'cat /sys/fs/cgroup/cpu.max || cat /sys/fs/cgroup/cpu/cpu.cfs_quota_us'";
 
@@ -30,11 +30,11 @@ pub(crate) const TAKEN: &[Row] = &[
     row("wait -n NS --for=condition=Ready pod/ported pod/beside pod/patient --timeout=90s", &["condition met"]),
     becomes("exec -n NS beside -- timeout 3 wget -q -O - http://127.0.0.1:8088/", &["hello"]),
     row("exec -n NS beside -- sh -c 'timeout 3 wget -q -O - http://$(hostname -i):8088/'", &["hello"]),
-    // An image is a volume that nobody writes to or runs programs of.
+    // An image volume is read-only and not executable.
     row("exec -n NS beside -- ls /tools/bin/busybox /part/busybox", &["/tools/bin/busybox\n", "/part/busybox"]),
     refuses("exec -n NS beside -- touch /tools/new", "", &["Read-only file system"]),
     refuses("exec -n NS beside -- /tools/bin/busybox true", "", &["ermission denied"]),
-    // The only devices are taken.
+    // All devices are in use.
     with("apply -n NS -f -", URGENT, &["pod/hurried created"]),
     row("wait -n NS --for=condition=Ready pod/hurried --timeout=90s", &["condition met"]),
     row("get -n NS events", &["Preempted by pod", "2 Insufficient example.com/dongle."]),
@@ -75,7 +75,7 @@ spec:
   containers: [{ name: c, image: "mesh.test/busybox:1", command: [sleep, "1000"] }]
 "#;
 
-/// What a node does that wants more memory to be free than it has.
+/// Eviction when the node's free memory is below its threshold.
 pub(crate) const PRESSED: &[Row] = &[
     with("apply -n NS -f -", GREEDY, &["pod/greedy created"]),
     row("wait -n NS --for=condition=Ready pod/greedy --timeout=90s", &["condition met"]),
@@ -91,7 +91,7 @@ pub(crate) const PRESSED: &[Row] = &[
     becomes("describe -n NS pod late", &["Pod was rejected: The node had condition: [MemoryPressure]."]),
 ];
 
-/// Logs are where collectors look, and go with their pods.
+/// Checks that container logs are where log collectors expect them.
 pub(crate) fn collected(sandbox: &Sandbox) -> Result<()> {
     let logs = sandbox.names().into_iter().map(|node| sandbox.home(&node).join("var-log/containers"));
     let mut names = logs.filter_map(|folder| fs::read_dir(folder).ok()).flatten().flatten().map(|one| one.path());

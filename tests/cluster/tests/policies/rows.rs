@@ -1,17 +1,17 @@
-//! Policies of the namespace `x`, and who reaches its pod `a`, and whom that one reaches. What they cover is what Kubernetes' own tests ask of
-//! whoever enforces policies.
+//! Policies for namespace `x`, with the expected traffic to and from its pod `a`. They cover what Kubernetes' own tests
+//! require of a policy implementation.
 
-/// One set of policies.
+/// A test case with one set of policies.
 pub(crate) struct Rows {
-    /// What it shows.
+    /// The description.
     pub(crate) name: &'static str,
-    /// Their specs; `IP(xa)` stands for an address.
+    /// The policy specs. `IP(xa)` is replaced with that pod's address.
     pub(crate) policies: &'static [&'static str],
-    /// Who reaches `x/a` on ports 80 and 81, and whom it reaches there.
+    /// The pods that reach `x/a` on ports 80 and 81, then the pods that it reaches on those ports.
     pub(crate) expect: [&'static str; 4],
 }
 
-/// What people write so that pods may ask for names.
+/// The usual policy that allows DNS.
 pub(crate) const NAMES: &str = r#"{ podSelector: {}, policyTypes: [Egress], egress: [{
   to: [{ namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: kube-system } }, podSelector: { matchLabels: { k8s-app: kube-dns } } }],
   ports: [{ protocol: UDP, port: 53 }, { protocol: TCP, port: 53 }] }] }"#;
@@ -24,10 +24,10 @@ const fn row(name: &'static str, policies: &'static [&'static str], expect: [&'s
 }
 
 pub(crate) const ROWS: &[Rows] = &[
-    row("without policies all reach each other", &[], [ALL; 4]),
-    row("default-deny of what comes in", &["{ podSelector: {} }"], ["", "", OUTSIDE, OUTSIDE]),
-    row("default-deny of all", &["{ podSelector: {}, policyTypes: [Ingress, Egress] }"], [""; 4]),
-    row("default-deny of what goes out", &["{ podSelector: {}, policyTypes: [Egress] }"], [OUTSIDE, OUTSIDE, "", ""]),
+    row("without policies all pods reach each other", &[], [ALL; 4]),
+    row("default deny ingress", &["{ podSelector: {} }"], ["", "", OUTSIDE, OUTSIDE]),
+    row("default deny all", &["{ podSelector: {}, policyTypes: [Ingress, Egress] }"], [""; 4]),
+    row("default deny egress", &["{ podSelector: {}, policyTypes: [Egress] }"], [OUTSIDE, OUTSIDE, "", ""]),
     row(
         "pods by label, and a port",
         &[
@@ -50,7 +50,7 @@ pub(crate) const ROWS: &[Rows] = &[
         ["ya yb", "ya yb", ALL, ALL],
     ),
     row(
-        "several policies add up, and all pods of all namespaces are one selector",
+        "policies are additive, and one selector matches all pods of all namespaces",
         &[
             "{ podSelector: {} }",
             "{ podSelector: { matchLabels: { pod: a } }, ingress: [{ from: [{ podSelector: { matchLabels: { pod: b } } }] }] }",
@@ -59,21 +59,21 @@ pub(crate) const ROWS: &[Rows] = &[
         [ALL, "xb", OUTSIDE, OUTSIDE],
     ),
     row(
-        "ports by name, in and out",
+        "named ports for ingress and egress",
         &[
             "{ podSelector: { matchLabels: { pod: a } }, policyTypes: [Ingress, Egress], ingress: [{ ports: [{ port: serve-80 }] }], egress: [{ ports: [{ port: serve-81 }] }] }",
         ],
         [ALL, "", "", ALL],
     ),
     row(
-        "protocols are not taken for each other",
+        "protocols are distinguished",
         &[
             "{ podSelector: { matchLabels: { pod: a } }, ingress: [{ ports: [{ port: 80, protocol: SCTP }, { port: 81, protocol: UDP }] }] }",
         ],
         ["", "", ALL, ALL],
     ),
     row(
-        "addresses of a block without its exceptions, and what another policy adds",
+        "an ipBlock with exceptions, extended by another policy",
         &[
             "{ podSelector: { matchLabels: { pod: a } }, policyTypes: [Egress], egress: [{ to: [{ ipBlock: { cidr: 10.42.0.0/16, except: [IP(yb)/32, IP(yc)/32] } }] }] }",
             "{ podSelector: { matchLabels: { pod: a } }, policyTypes: [Egress], egress: [{ to: [{ ipBlock: { cidr: IP(yb)/32 } }], ports: [{ port: 80 }] }] }",
@@ -81,9 +81,9 @@ pub(crate) const ROWS: &[Rows] = &[
         [ALL, ALL, "xb xc ya yb za zb zc", "xb xc ya za zb zc"],
     ),
     row(
-        "ports of a range",
+        "a port range",
         &["{ podSelector: { matchLabels: { pod: a } }, ingress: [{ ports: [{ port: 81, endPort: 90 }] }] }"],
         ["", ALL, ALL, ALL],
     ),
-    row("policies that are gone count no more", &[], [ALL; 4]),
+    row("deleted policies no longer apply", &[], [ALL; 4]),
 ];

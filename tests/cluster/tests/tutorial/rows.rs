@@ -1,4 +1,4 @@
-//! What the guides type, topic by topic; later topics build on earlier ones. `NS` stands for the namespace of the run.
+//! The guides' commands by topic. Later topics depend on earlier ones. `NS` is replaced with the run's namespace.
 
 use cluster::{Row, becomes, refuses, row, with};
 
@@ -19,14 +19,14 @@ const BAD_CLAIM: &str =
 
 pub(crate) const TOPICS: &[(&str, &[Row])] = &[
     ("a deployment behind Services of every type", SERVICES),
-    ("Ingresses, for whoever acts on them", INGRESSES),
+    ("Ingresses of another controller", INGRESSES),
     ("classes, volumes and claims", STORAGE),
-    ("one-off pods, logs and a look inside", PODS),
+    ("one-off pods, logs and debugging", PODS),
     ("scale, set, roll out", CHANGES),
     ("apply, prune, conflicts, replace", APPLIES),
     ("a namespace with a quota, and a budget", LIMITS),
     ("a replication controller", CONTROLLERS),
-    ("nodes that are emptied", NODES),
+    ("draining nodes", NODES),
     ("delete in every way", DELETES),
 ];
 

@@ -1,5 +1,6 @@
-//! One target of [`fuzz::TARGETS`], guided by coverage: `FUZZ_TARGET` names it, `FUZZ_CORPUS` is the folder of inputs, which
-//! gets the target's seeds first. With `FUZZ_LIST` it only tells all names. See <https://llvm.org/docs/LibFuzzer.html>.
+//! Runs one of [`fuzz::TARGETS`] under a coverage-guided fuzzer. `FUZZ_TARGET` names the target, and `FUZZ_CORPUS` is
+//! the corpus directory, which is first filled with the target's seeds. With `FUZZ_LIST`, it only prints the target
+//! names. See <https://llvm.org/docs/LibFuzzer.html>.
 
 #![no_main]
 
@@ -9,7 +10,7 @@ static TARGET: LazyLock<&'static fuzz::Target> = LazyLock::new(|| {
     let name = std::env::var("FUZZ_TARGET").unwrap_or_default();
     let all = || fuzz::TARGETS.iter().map(|target| target.name).collect::<Vec<_>>().join(", ");
     let found = fuzz::TARGETS.iter().find(|target| target.name == name);
-    found.unwrap_or_else(|| panic!("FUZZ_TARGET={name:?} is none of: {}", all()))
+    found.unwrap_or_else(|| panic!("FUZZ_TARGET={name:?} is not one of: {}", all()))
 });
 
 fn begin() {
@@ -19,7 +20,7 @@ fn begin() {
     }
     let Some(corpus) = std::env::var_os("FUZZ_CORPUS") else { return };
     for (number, seed) in (TARGET.seeds)().into_iter().enumerate() {
-        fs::write(Path::new(&corpus).join(format!("seed-{number}")), seed).expect("the folder of inputs can be written");
+        fs::write(Path::new(&corpus).join(format!("seed-{number}")), seed).expect("the corpus directory is writable");
     }
 }
 

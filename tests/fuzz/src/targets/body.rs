@@ -1,4 +1,4 @@
-//! Bodies of requests, in all their encodings, as far as they are read by themselves.
+//! Request bodies in every encoding, as far as they can be parsed in isolation.
 
 use api::{facts, patch, strict, yaml};
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::texts;
 use crate::Target;
 
-/// A pod with some of everything.
+/// A pod with a variety of field types.
 const POD: &str = r#"{"apiVersion":"v1","kind":"Pod","metadata":{"name":"a","labels":{"b":"c"},"creationTimestamp":"2024-01-02T03:04:05Z"},"spec":{"containers":[{"name":"c","image":"i","ports":[{"containerPort":80}],"resources":{"limits":{"cpu":"100m","memory":"1.5Gi"}},"env":[{"name":"X","value":"1"}]}],"tolerations":[{"key":"k","operator":"Exists","tolerationSeconds":30}]}}"#;
 
 fn pod(mut object: Value) {
@@ -18,11 +18,11 @@ fn pod(mut object: Value) {
     (kind.hooks.default)(&mut object);
     let once = object.clone();
     (kind.hooks.default)(&mut object);
-    assert_eq!(object, once, "defaults are set once");
+    assert_eq!(object, once, "defaulting is idempotent");
     (kind.hooks.validate)(&object, &mut api::field::Errors::new());
 }
 
-/// JSON, conformed to its type, with its defaults, checked.
+/// JSON parsing, followed by schema conformance, defaulting and validation.
 pub(super) const JSON: Target = Target {
     name: "JSON body",
     run: |bytes| {
@@ -39,9 +39,9 @@ pub(super) const YAML: Target = Target {
     run: |bytes| {
         let kind = api::kinds::by_kind("", "v1", "Pod").expect("served");
         if let Ok((object, _)) = yaml::parse(bytes, facts::ty(kind.type_name)) {
-            let written = serde_saphyr::to_string(&object).expect("JSON is YAML");
+            let written = serde_saphyr::to_string(&object).expect("JSON can be serialized as YAML");
             let again = yaml::parse(written.as_bytes(), None).map(|(object, _)| object);
-            assert_eq!(again.as_ref(), Ok(&object), "what was written reads as it was: {written}");
+            assert_eq!(again.as_ref(), Ok(&object), "the YAML round-trips: {written}");
             pod(object);
         }
     },
@@ -55,14 +55,14 @@ pub(super) const YAML: Target = Target {
     },
 };
 
-/// Protobuf, which must be sound JSON once read, and can be written again.
+/// Protobuf, which must decode to valid JSON and survive re-encoding.
 pub(super) const PROTOBUF: Target = Target {
     name: "protobuf body",
     run: |bytes| {
         if let Ok(object) = api::protobuf::decode(bytes) {
             let written = api::protobuf::encode(&object);
             let again = written.map(|body| api::protobuf::decode(&body).is_ok());
-            assert!(again != Some(false), "what was read and written cannot be read: {object}");
+            assert!(again != Some(false), "the re-encoded object cannot be decoded: {object}");
             pod(object);
         }
     },
@@ -75,7 +75,7 @@ pub(super) const PROTOBUF: Target = Target {
     },
 };
 
-/// The three patches that need no managed fields.
+/// The three patch types that need no managed fields.
 pub(super) const PATCHES: Target = Target {
     name: "patches",
     run: |bytes| {

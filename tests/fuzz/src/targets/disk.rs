@@ -1,4 +1,4 @@
-//! What a disk gives back, which may be damaged.
+//! Data read from disk, which may be corrupt.
 
 use std::sync::{Arc, OnceLock};
 
@@ -8,7 +8,7 @@ use wal::{Config, Disk, Key, KeyId, KeyRing, Log, MemoryDisk, Record, Salts};
 use super::texts;
 use crate::Target;
 
-/// A disk with a log on it, and the name of its segment.
+/// Returns a disk that holds a log, and the name of its segment.
 fn disk() -> &'static (MemoryDisk, String) {
     static DISK: OnceLock<(MemoryDisk, String)> = OnceLock::new();
     DISK.get_or_init(|| {
@@ -30,7 +30,7 @@ fn open(disk: &MemoryDisk) -> Result<(Arc<Log>, wal::Recovery), wal::OpenError> 
     Log::open(Arc::new(disk.clone()), keys, salts, Config::default())
 }
 
-/// A segment of the log: it is read or refused, and what is read is there.
+/// A log segment. It is either rejected or fully readable.
 pub(super) const LOG: Target = Target {
     name: "log segment",
     run: |bytes| {
@@ -39,21 +39,21 @@ pub(super) const LOG: Target = Target {
         disk.overwrite(segment, bytes.to_vec());
         if let Ok((log, _)) = open(&disk) {
             let range = log.range();
-            assert!(log.read(range, usize::MAX).is_ok(), "what the log says it has can be read");
+            assert!(log.read(range, usize::MAX).is_ok(), "the log's whole range is readable");
         }
     },
     seeds: || {
         let (disk, segment) = disk();
-        vec![disk.content(segment).expect("it is there")]
+        vec![disk.content(segment).expect("the segment exists")]
     },
 };
 
-/// Commands, as the log and other voters carry them.
+/// Commands, as stored in the log and sent between voters.
 pub(super) const COMMAND: Target = Target {
     name: "command and outcome",
     run: |bytes| {
         if let Ok(command) = store::wire::decode_command(bytes) {
-            assert!(store::wire::encode_command(&command).is_ok(), "what was read can be written");
+            assert!(store::wire::encode_command(&command).is_ok(), "a decoded command can be encoded");
         }
         let _ = store::wire::decode_outcome(bytes);
     },

@@ -1,4 +1,4 @@
-//! What a request's head says: read before anybody is asked who he is.
+//! The request line and headers, which are parsed before authentication.
 
 use api::selector::Labels;
 use apiserver::{
@@ -9,7 +9,7 @@ use apiserver::{
 use super::{text, texts};
 use crate::Target;
 
-/// A path and its query: the object, and the verb of each method.
+/// A path and query, resolved to a resource and to a verb for each method.
 pub(super) const PATH: Target = Target {
     name: "path and query",
     run: |bytes| {
@@ -33,7 +33,7 @@ pub(super) const PATH: Target = Target {
     },
 };
 
-/// The media types a client takes.
+/// The `Accept` header.
 pub(super) const ACCEPT: Target = Target {
     name: "accept header",
     run: |bytes| {
@@ -59,13 +59,13 @@ pub(super) const SELECTORS: Target = Target {
         if let Ok(selector) = Labels::parse(&text(bytes)) {
             let told = selector.to_string();
             let again = Labels::parse(&told).map(|again| again.to_string());
-            assert_eq!(again.as_deref(), Ok(told.as_str()), "what is told is read alike");
+            assert_eq!(again.as_deref(), Ok(told.as_str()), "the selector round-trips");
         }
     },
     seeds: || texts(&["app=web,tier!=db", "env in (a, b,c),!gone,there", "example.com/x notin (),n>1,m<2"]),
 };
 
-/// Tokens of pages.
+/// Pagination tokens.
 pub(super) const CONTINUE: Target = Target {
     name: "continue token",
     run: |bytes| {

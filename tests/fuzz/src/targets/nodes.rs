@@ -1,4 +1,4 @@
-//! What nodes say to each other before they know each other, and the frames all of it travels in.
+//! Messages between nodes before authentication, and the framing that carries all messages.
 
 use net_cluster::{Channel, Token};
 
@@ -15,7 +15,7 @@ pub(super) const FRAMES: Target = Target {
     seeds: || vec![[&3u32.to_le_bytes()[..], b"abc", &0u32.to_le_bytes(), &1u32.to_le_bytes(), b"z"].concat()],
 };
 
-/// Requests to join, and the answers to them.
+/// Join requests and replies.
 pub(super) const JOIN: Target = Target {
     name: "join request and reply",
     run: |bytes| {
@@ -25,12 +25,12 @@ pub(super) const JOIN: Target = Target {
     seeds: || vec![vec![0; 96], vec![1; 96]],
 };
 
-/// The token of a line to join.
+/// Join tokens.
 pub(super) const JOIN_TOKEN: Target = Target {
     name: "join token",
     run: |bytes| {
         if let Ok(token) = text(bytes).parse::<Token>() {
-            assert!(token.to_string().starts_with("mesh1."), "it is told as it is read");
+            assert!(token.to_string().starts_with("mesh1."), "a parsed token keeps its prefix");
         }
     },
     seeds: || {
@@ -40,12 +40,12 @@ pub(super) const JOIN_TOKEN: Target = Target {
     },
 };
 
-/// Pods' packets from another node, which the kernel is given as one.
+/// Pod packets from another node, which are coalesced for the kernel.
 pub(super) const PODS_PACKETS: Target = Target {
     name: "pods' packets",
     run: net_pod::fuzz::pods_packets,
     seeds: || {
-        // TCP in the middle of a flow, over IPv4 and IPv6: 20 bytes each.
+        // Mid-flow TCP segments of 20 bytes each, over IPv4 and IPv6.
         let tcp = |sequence: u8| [0, 80, 0, 81, 0, 0, 0, sequence, 0, 0, 0, 9, 0x50, 0x10, 1, 0, 0, 0, 0, 0];
         let v4 = [0x45, 0, 0, 60, 0, 0, 0x40, 0, 64, 6, 0, 0, 10, 42, 1, 2, 10, 42, 2, 2];
         let v6: Vec<u8> = [0x60, 0, 0, 0, 0, 40, 6, 64].into_iter().chain([1; 32]).collect();
@@ -58,9 +58,9 @@ pub(super) const PODS_PACKETS: Target = Target {
     },
 };
 
-/// What the two processes of a node tell each other beside sockets.
+/// The messages that accompany sockets passed between a node's two processes.
 pub(super) const NOTES: Target = Target {
-    name: "notes of sockets",
+    name: "socket handoff messages",
     run: |bytes| _ = net_pod::fuzz::note(bytes),
     seeds: || {
         let voters = ["192.0.2.1:6443", "[2001:db8::1]:6443"].map(|address| address.parse());

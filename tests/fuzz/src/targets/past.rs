@@ -1,4 +1,4 @@
-//! What nodes keep of their past: figures on disk and between nodes, and queries that anybody may write.
+//! The monitoring history: metrics on disk and between nodes, and user queries.
 
 use history::{Block, Told};
 use promql::{Budget, Grid, Query, Series};
@@ -13,21 +13,21 @@ fn block() -> Block {
     block
 }
 
-/// Figures: read or refused, and what is read can be written.
+/// Metric blocks. A block that decodes must survive re-encoding.
 pub(super) const FIGURES: Target = Target {
     name: "figures",
     run: |bytes| {
         if let Ok((block, length)) = Block::decode(bytes, None) {
             assert!(length <= bytes.len());
-            assert!(Block::decode(&block.encode(), None).is_ok(), "what was read can be written");
+            assert!(Block::decode(&block.encode(), None).is_ok(), "a decoded block can be re-encoded");
         }
     },
     seeds: || vec![block().encode()],
 };
 
-/// What changed, as journals have it.
+/// The journal of metric changes.
 pub(super) const JOURNAL: Target = Target {
-    name: "journal of figures",
+    name: "metrics journal",
     run: |bytes| _ = history::fuzz::journal(bytes),
     seeds: || {
         let labels = |pod: &str| vec![("__name__".to_owned(), "a".to_owned()), ("pod".to_owned(), pod.to_owned())];
@@ -36,7 +36,7 @@ pub(super) const JOURNAL: Target = Target {
     },
 };
 
-/// Queries for figures and for logs: they have an answer or are refused.
+/// PromQL and LogQL queries, which must return a result or an error.
 pub(super) const QUERIES: Target = Target {
     name: "PromQL and LogQL",
     run: |bytes| {

@@ -1,4 +1,4 @@
-//! What tenants write in Ingresses, and what data planes receive of it.
+//! Ingress fields that tenants control, and the route data that data planes receive.
 
 use routing::{Asked, Source, Table};
 use serde_json::json;
@@ -18,7 +18,7 @@ fn find(source: &Source, path: &str) -> Option<routing::Found> {
     })
 }
 
-/// A path's regular expression, and a request on the next line.
+/// A path's regular expression, with a request path on the next line.
 pub(super) const REGEX: Target = Target {
     name: "Ingress path",
     run: |bytes| {
@@ -36,7 +36,7 @@ pub(super) const REGEX: Target = Target {
     seeds: || texts(&["/app(/|$)(.*)\n/App/a", "^/a\\.b[^]/]{2,9}|/c\n/c", "/admin/(?!login)\n/admin/%0a"]),
 };
 
-/// A source on the wire, possibly of a later release.
+/// An encoded route source, possibly from a later release.
 pub(super) const SOURCE: Target = Target {
     name: "route source",
     run: |bytes| drop(Source::decode(bytes).map(|source| find(&source, "/a/b"))),

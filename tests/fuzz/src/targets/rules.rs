@@ -1,4 +1,4 @@
-//! What definitions and policies say in languages of their own.
+//! The expression languages in CRDs and policies.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use serde_json::json;
 use super::{text, texts};
 use crate::Target;
 
-/// Rules in CEL: what they are said to come to is what they come to.
+/// CEL expressions. The result must have the type that the checker inferred.
 pub(super) const EXPRESSION: Target = Target {
     name: "expressions",
     run: |bytes| {
@@ -21,8 +21,8 @@ pub(super) const EXPRESSION: Target = Target {
         let any = Datum::json(&json!({ "a": [1, null, { "b": "c" }] }));
         let told = rule.ask(&[("name", &name), ("size", &size), ("all", &all), ("any", &any)], &Steps::new(1000));
         match (found.is, told) {
-            (Type::Bool, Ok(told)) => assert!(told.as_bool().is_some(), "{text}: {told:?} is no bool"),
-            (Type::Text(_), Ok(told)) => assert!(told.as_text().is_some(), "{text}: {told:?} is no text"),
+            (Type::Bool, Ok(told)) => assert!(told.as_bool().is_some(), "{text}: {told:?} is not a bool"),
+            (Type::Text(_), Ok(told)) => assert!(told.as_text().is_some(), "{text}: {told:?} is not a string"),
             _ => {}
         }
     },
@@ -50,7 +50,7 @@ pub(super) const REGEXP: Target = Target {
     seeds: || texts(&[r"^[\w-.]+(?i:a|b{1,3}?)\b\Q.*\E$", r"(?P<n>[^]a-c[:digit:]\x{e4}]*)\pN{,2}\012(?s-m).\z"]),
 };
 
-/// Paths of printer columns.
+/// JSONPath expressions of printer columns.
 pub(super) const JSON_PATH: Target = Target {
     name: "column paths",
     run: |bytes| api::custom::fuzz::json_path(&text(bytes)),

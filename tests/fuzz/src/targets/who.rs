@@ -1,4 +1,4 @@
-//! Who somebody says he is.
+//! Client credentials and impersonation headers.
 
 use std::sync::OnceLock;
 
@@ -12,7 +12,7 @@ use rcgen::{CertificateParams, DnType, KeyPair};
 use super::{text, texts};
 use crate::Target;
 
-/// A client's certificate.
+/// A client certificate.
 pub(super) const CERTIFICATE: Target = Target {
     name: "client certificate",
     run: |bytes| {
@@ -37,10 +37,10 @@ fn verifier() -> &'static Verifier {
     })
 }
 
-/// A bearer token. None is signed by the key, so that none may be found good.
+/// A bearer token. No input is signed with the key, so none may be accepted.
 pub(super) const TOKEN: Target = Target {
     name: "bearer token",
-    run: |bytes| assert!(verifier().verify(&text(bytes), &[], 0).is_err(), "a forged token was found good"),
+    run: |bytes| assert!(verifier().verify(&text(bytes), &[], 0).is_err(), "a forged token was accepted"),
     seeds: || {
         texts(&[
             "eyJhbGciOiJFUzI1NiIsImtpZCI6ImEifQ.eyJhdWQiOlsiYXBpIl0sImV4cCI6MSwiaWF0IjowLCJpc3MiOiJodHRwczovL21lc2gudGVzdCIsIm5iZiI6MCwic3ViIjoieCJ9.AAAA",
@@ -49,7 +49,7 @@ pub(super) const TOKEN: Target = Target {
     },
 };
 
-/// Headers that ask to act as another: a line each.
+/// Impersonation headers, one per line.
 pub(super) const IMPERSONATION: Target = Target {
     name: "impersonation headers",
     run: |bytes| {

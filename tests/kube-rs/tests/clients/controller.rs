@@ -1,4 +1,4 @@
-//! A controller that keeps a Secret for each ConfigMap of its own.
+//! A controller that maintains a Secret for each labeled ConfigMap.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use serde_json::json;
 const LABEL: &str = "of=controller";
 const FINALIZER: &str = "mesh.test/cleanup";
 
-/// How long it waits before it tries again what failed.
+/// The retry delay after a failure.
 const RETRY: Duration = Duration::from_millis(100);
 
 type Failure = kube::runtime::finalizer::Error<kube::Error>;
@@ -40,7 +40,7 @@ async fn reconcile(object: Arc<ConfigMap>, client: Arc<Client>) -> Result<Action
     .await
 }
 
-/// The Secret is there and says what the ConfigMap says.
+/// Applies a Secret with the ConfigMap's data.
 async fn keep(object: &ConfigMap, client: &Client) -> Result<Action, kube::Error> {
     let secret = json!({
         "apiVersion": "v1", "kind": "Secret",
@@ -53,7 +53,7 @@ async fn keep(object: &ConfigMap, client: &Client) -> Result<Action, kube::Error
     Ok(Action::await_change())
 }
 
-/// What is left behind on purpose: a note that cleanup ran.
+/// Creates a marker ConfigMap to show that the cleanup ran.
 async fn leave(object: &ConfigMap, client: &Client) -> Result<Action, kube::Error> {
     let api: Api<ConfigMap> = Api::default_namespaced(client.clone());
     let note = ConfigMap {
@@ -81,7 +81,7 @@ pub(crate) async fn reconciles(client: &Client) -> Result<()> {
     let running = controller.run(reconcile, |_, _, _| Action::requeue(RETRY), Arc::new(client.clone()));
     let running = tokio::spawn(running.for_each(|done| async move {
         if let Err(error) = done {
-            println!("    tried again: {error}");
+            println!("    retrying: {error}");
         }
     }));
     let object = ConfigMap {
@@ -97,17 +97,17 @@ pub(crate) async fn reconciles(client: &Client) -> Result<()> {
     await_condition(secrets.clone(), "owner", says("first")).await?;
     let patch = Patch::Merge(json!({ "data": { "word": "second" } }));
     maps.patch("owner", &PatchParams::default(), &patch).await?;
-    let secret = await_condition(secrets.clone(), "owner", says("second")).await?.context("the Secret is gone")?;
-    // Somebody else takes it away, and it is there again.
+    let secret = await_condition(secrets.clone(), "owner", says("second")).await?.context("the Secret does not exist")?;
+    // The controller recreates a Secret that another client deletes.
     secrets.delete("owner", &DeleteParams::default()).await?;
     let uid = secret.uid().context("no uid")?;
     await_condition(secrets.clone(), "owner", conditions::is_deleted(&uid)).await?;
-    let secret = await_condition(secrets.clone(), "owner", says("second")).await?.context("the Secret is gone")?;
+    let secret = await_condition(secrets.clone(), "owner", says("second")).await?.context("the Secret does not exist")?;
     let owner = maps.get("owner").await?;
     ensure!(owner.finalizers() == [FINALIZER], "{:?}", owner.finalizers());
     maps.delete("owner", &DeleteParams::default()).await?;
     await_condition(maps.clone(), "owner", conditions::is_deleted(&owner.uid().context("no uid")?)).await?;
-    maps.get("owner-cleaned").await.context("the cleanup left no note")?;
+    maps.get("owner-cleaned").await.context("the cleanup left no marker")?;
     await_condition(secrets, "owner", conditions::is_deleted(&secret.uid().context("no uid")?)).await?;
     running.abort();
     Ok(())

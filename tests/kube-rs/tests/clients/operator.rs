@@ -1,4 +1,4 @@
-//! An operator with a kind of its own: a definition, leader election, a finalizer and a status.
+//! An operator with a custom resource: a CRD, leader election, a finalizer and a status.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 const FINALIZER: &str = "operator.mesh.test/cleanup";
 const LEASE: &str = "operator";
 
-/// How long it waits before it tries again what failed.
+/// The retry delay after a failure.
 const RETRY: Duration = Duration::from_millis(100);
 
 type Failure = kube::runtime::finalizer::Error<kube::Error>;
@@ -54,7 +54,7 @@ fn shelf(books: u32) -> Value {
     json!({ "apiVersion": "operator.mesh.test/v1", "kind": "Shelf", "metadata": { "name": "one" }, "spec": { "books": books } })
 }
 
-/// Who holds the lease leads; nobody else gets it meanwhile.
+/// Tries to acquire the lease, which fails while another candidate holds it.
 async fn leads(client: &Client, who: &str) -> Result<bool> {
     let leases: Api<Lease> = Api::default_namespaced(client.clone());
     let lease = json!({
@@ -79,7 +79,7 @@ async fn reconcile(object: Arc<DynamicObject>, client: Arc<Client>) -> Result<Ac
     .await
 }
 
-/// A ConfigMap for each book, and the status tells how many there are.
+/// Creates a ConfigMap for each book and reports their number in the status.
 async fn fill(object: &DynamicObject, client: &Client) -> Result<Action, kube::Error> {
     let maps: Api<ConfigMap> = Api::default_namespaced(client.clone());
     let wanted = object.data["spec"]["books"].as_u64().unwrap_or_default();
@@ -104,14 +104,14 @@ pub(crate) async fn works(client: &Client) -> Result<()> {
     let definitions: Api<CustomResourceDefinition> = Api::all(client.clone());
     let made = definitions.create(&PostParams::default(), &definition()?).await?;
     await_condition(definitions.clone(), &made.name_any(), conditions::is_crd_established()).await?;
-    ensure!(leads(client, "first").await? && !leads(client, "second").await?, "both lead");
+    ensure!(leads(client, "first").await? && !leads(client, "second").await?, "exactly the first candidate should lead");
 
     let shelves: Api<DynamicObject> = Api::default_namespaced_with(client.clone(), &kind());
     let controller = Controller::new_with(shelves.clone(), watcher::Config::default(), kind());
     let running = controller.run(reconcile, |_, _, _| Action::requeue(RETRY), Arc::new(client.clone()));
     let running = tokio::spawn(running.for_each(|done| async move {
         if let Err(error) = done {
-            println!("    tried again: {error}");
+            println!("    retrying: {error}");
         }
     }));
     shelves.create(&PostParams::default(), &serde_json::from_value(shelf(1))?).await?;
@@ -120,11 +120,11 @@ pub(crate) async fn works(client: &Client) -> Result<()> {
         .patch("one", &PatchParams::apply("user"), &Patch::Apply(shelf(3)))
         .await
         .err()
-        .context("fields have owners")?;
+        .context("expected a field ownership conflict")?;
     let user = PatchParams::apply("user").force();
     shelves.patch("one", &user, &Patch::Apply(shelf(3))).await?;
     await_condition(shelves.clone(), "one", holds(3)).await?;
-    let refused = shelves.patch("one", &user, &Patch::Apply(shelf(4))).await.err().context("a rule is not held to")?;
+    let refused = shelves.patch("one", &user, &Patch::Apply(shelf(4))).await.err().context("the validation rule was not enforced")?;
     ensure!(refused.to_string().contains("a shelf holds 3 books"), "{refused}");
 
     let maps: Api<ConfigMap> = Api::default_namespaced(client.clone());
@@ -140,7 +140,7 @@ pub(crate) async fn works(client: &Client) -> Result<()> {
     running.abort();
     let leases: Api<Lease> = Api::default_namespaced(client.clone());
     leases.delete(LEASE, &DeleteParams::default()).await?;
-    ensure!(leads(client, "second").await?, "nobody leads");
+    ensure!(leads(client, "second").await?, "the second candidate did not acquire the lease");
     definitions.delete(&made.name_any(), &DeleteParams::default()).await?;
     await_condition(definitions, &made.name_any(), conditions::is_deleted(&made.uid().context("no uid")?)).await?;
     Ok(())

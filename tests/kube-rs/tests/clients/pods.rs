@@ -1,4 +1,4 @@
-//! Streams and subresources of what runs.
+//! Streams and subresources of pods and workloads.
 
 use anyhow::{Context, Result, ensure};
 use cluster::BUSYBOX;
@@ -45,7 +45,7 @@ async fn exec(api: &Api<Pod>) -> Result<()> {
     process.stdout().context("no stdout")?.read_to_string(&mut out).await?;
     process.stderr().context("no stderr")?.read_to_string(&mut err).await?;
     ensure!((out.as_str(), err.as_str()) == ("SPOKEN SOFTLY", "oops\n"), "{out:?} {err:?}");
-    let status = status.await.context("no status came")?;
+    let status = status.await.context("no exit status was received")?;
     ensure!(status.reason.as_deref() == Some("NonZeroExitCode"), "{status:?}");
     Ok(process.join().await?)
 }
@@ -67,7 +67,7 @@ async fn forward(api: &Api<Pod>) -> Result<()> {
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await?;
     ensure!(answer.starts_with("HTTP/1.") && answer.ends_with("\r\n\r\nyes\n"), "{answer:?}");
-    // The pod has closed the connection: there is nobody left to say good-bye to.
+    // The pod has closed the connection, so a graceful close is not possible.
     forwarded.abort();
     Ok(())
 }

@@ -13,10 +13,10 @@ use kube::runtime::{WatchStreamExt, reflector};
 use kube::{Client, Error, ResourceExt};
 use serde_json::json;
 
-/// Objects of each test, a few pages of [`PAGE`].
+/// The number of objects per test, which spans a few pages of [`PAGE`].
 const OBJECTS: usize = 7;
 
-/// Objects a page.
+/// The page size.
 const PAGE: u32 = 3;
 
 fn map(name: &str, label: &str) -> ConfigMap {
@@ -31,7 +31,7 @@ fn map(name: &str, label: &str) -> ConfigMap {
     }
 }
 
-/// Creates the objects of a test, and returns their names in order.
+/// Creates a test's objects and returns their names in order.
 async fn objects(api: &Api<ConfigMap>, label: &str) -> Result<Vec<String>> {
     let names: Vec<String> = (0..OBJECTS).map(|number| format!("{label}-{number}")).collect();
     for name in &names {
@@ -40,7 +40,7 @@ async fn objects(api: &Api<ConfigMap>, label: &str) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// One event in words.
+/// Describes a watch event.
 fn told<K: ResourceExt>(event: &Event<K>) -> String {
     match event {
         Event::Init => "init".to_owned(),
@@ -112,7 +112,7 @@ pub(crate) async fn reflected(client: &Client) -> Result<()> {
     let (store, writer) = reflector::store();
     let config = watcher::Config::default().labels("of=reflected");
     let mut applied = pin!(reflector(writer, watcher::watcher(api.clone(), config)).applied_objects());
-    // What is there already, then one change.
+    // Consume the existing objects, then one change.
     for _ in &names {
         applied.try_next().await?.context("the watch ended")?;
     }
@@ -123,7 +123,7 @@ pub(crate) async fn reflected(client: &Client) -> Result<()> {
     let mut held: Vec<_> = store.state().into_iter().map(|object| (*object).clone()).collect();
     held.sort_by_key(ResourceExt::name_any);
     ensure!(held == list.items, "{held:#?} instead of {:#?}", list.items);
-    ensure!(held[2].resource_version() == changed.resource_version(), "the change is not held");
+    ensure!(held[2].resource_version() == changed.resource_version(), "the store does not have the change");
     Ok(())
 }
 

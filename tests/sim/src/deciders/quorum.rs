@@ -1,9 +1,12 @@
-//! [`membership::voters::plan`] in a world in which members die, come back, join, are wiped and leave. Main function:
-//! [`run`].
+//! Simulates [`membership::voters::plan`] while members fail, return, join, are wiped and leave.
 //!
-//! Raft is modelled as: where more than half of the voters are up, one of them leads and every step succeeds. Judged at
-//! every step: steps come to an end; the voters never become fewer than the members ask for, nor mostly dead; nobody votes
-//! who must not, nor who has forgotten what it promised; and in a cluster left alone for long no dead member votes while a living one could.
+//! Raft is modeled simply: if a majority of the voters is up, one of them leads and every step succeeds. The invariants
+//! are:
+//!
+//! - The plan converges.
+//! - The voter set never shrinks below its target size, and never becomes mostly dead.
+//! - No ineligible or rolled-back member votes.
+//! - After a long time without faults, no dead member is a voter while a live one could be.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,25 +18,25 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{Account, Size};
 
-/// Seconds of silence after which a voter counts as dead.
+/// Seconds after which an unreachable voter counts as dead.
 const DEAD_AFTER: u64 = 30;
 
-/// Seconds until a learner that is up has caught up.
+/// Seconds that a running learner takes to catch up.
 const CATCH_UP: u64 = 3;
 
-/// Seconds without a fault after which all must be settled.
+/// Seconds without a fault after which the plan must have converged.
 const SETTLED_AFTER: u64 = DEAD_AFTER + 4 * CATCH_UP;
 
-/// Most members beside those of the beginning, dead and alive.
+/// Maximum members in addition to the initial ones, dead or alive.
 const JOINERS: usize = 8;
 
-/// Steps in one second: far more than all members together need.
+/// Maximum steps per second, far more than all members together need.
 const STEPS: usize = 64;
 
-/// Chance of a fault in one second.
+/// Probability of a fault per second.
 const FAULT_CHANCE: f64 = 0.01;
 
-/// Longest time that a member is down, in seconds.
+/// Maximum downtime of a member, in seconds.
 const DOWN: u64 = 400;
 
 #[derive(Debug, Default)]
@@ -43,19 +46,19 @@ struct World {
     most: usize,
     members: Vec<Member>,
     quorum: Quorum,
-    /// Until when members are down, and since when they are silent.
+    /// When each down member comes back. `unreachable_since` is when it went down.
     down: BTreeMap<NodeId, u64>,
     silent_since: BTreeMap<NodeId, u64>,
-    /// When learners were added.
+    /// When each learner was added.
     added: BTreeMap<NodeId, u64>,
     last_fault: u64,
     account: Account,
 }
 
-/// Some hours of one world.
+/// Runs one simulation.
 ///
 /// # Errors
-/// The invariant that did not hold, when and how.
+/// Describes the violated invariant and when it happened.
 pub fn run(seed: u64, size: Size) -> Result<Account, String> {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut world = World { most: size.nodes as usize + JOINERS, ..World::default() };
@@ -104,12 +107,13 @@ impl World {
         !self.down.contains_key(&id)
     }
 
-    /// Who has forgotten what it promised votes for nobody.
+    /// A rolled-back member does not vote.
     fn elects(&self, id: NodeId) -> bool {
         self.is_up(id) && !self.quorum.rewound.contains(&id)
     }
 
-    /// Among thousands a fault seldom meets one of these by itself.
+    /// Returns whether faults should favor this member. Among thousands, a random fault would rarely hit a voter or
+    /// standby.
     fn matters(&self, member: &Member) -> bool {
         self.members.len() <= 1 + JOINERS || member.role != Role::Worker
     }
@@ -124,14 +128,14 @@ impl World {
         match rng.random_range(0..8) {
             0 if self.members.len() < self.most => self.join(rng),
             1 if self.may_go(place) => self.members[place].leaving = true,
-            // A wiped machine: its old self is removed by a person, as soon as the rest can do without it.
+            // A wiped machine. An operator removes its old identity as soon as the rest can do without it.
             2 if self.may_go(place) && self.members.len() > 1 && self.quorum.leader != Some(id) => {
                 self.down.insert(id, u64::MAX);
                 self.members[place].leaving = true;
                 self.join(rng);
             }
-            3 => drop(self.down.entry(id).or_insert(self.now + 1)), // a blip
-            // A virtual machine's disk is put back to an older state. Two at once are more than Raft stands.
+            3 => drop(self.down.entry(id).or_insert(self.now + 1)), // A brief outage.
+            // A VM's disk is rolled back. Raft cannot tolerate two at once.
             4 if self.quorum.voters.len() > 2 && self.quorum.rewound.is_empty() && self.quorum.voters.contains(&id) => {
                 self.quorum.rewound.insert(id);
                 self.quorum.leader = self.quorum.leader.filter(|leader| *leader != id);
@@ -143,7 +147,7 @@ impl World {
         self.last_fault = self.now;
     }
 
-    /// A member and all beside it: a third of the cluster.
+    /// Takes down a member's whole zone, which is a third of the cluster.
     fn lose_zone(&mut self, place: usize, until: u64) {
         for member in self.members.iter().filter(|member| member.zone == self.members[place].zone) {
             self.down.entry(member.id).or_insert(until);
@@ -162,7 +166,7 @@ impl World {
         self.tick();
         let up = self.quorum.voters.iter().filter(|id| self.elects(**id)).count();
         if up * 2 <= self.quorum.voters.len() {
-            self.last_fault = self.now; // nothing can be decided: waiting for machines is no fault of the plan
+            self.last_fault = self.now; // Without a quorum nothing can be decided, which is not the planner's fault.
             return Ok(());
         }
         let stays = self.quorum.leader.filter(|id| self.is_up(*id) && self.quorum.voters.contains(id));
@@ -180,10 +184,10 @@ impl World {
             }
             self.apply(step);
         }
-        Err(format!("{STEPS} steps, and no end"))
+        Err(format!("no convergence after {STEPS} steps"))
     }
 
-    /// A second passes: who is up is heard, and learners catch up.
+    /// Advances one second: updates reachability, and lets learners catch up.
     fn tick(&mut self) {
         let now = self.now;
         let back = self.down.len();
@@ -221,7 +225,7 @@ impl World {
                 self.quorum.learners.extend(former);
                 let voters = &self.quorum.voters;
                 self.quorum.learners.retain(|id| !voters.contains(id));
-                // A learner gets the log anew.
+                // A demoted learner receives the log again.
                 for id in self.quorum.rewound.extract_if(.., |id| !voters.contains(id)) {
                     self.quorum.caught_up.remove(&id);
                     self.added.insert(id, self.now);
@@ -239,7 +243,7 @@ impl World {
         }
     }
 
-    /// How many should vote.
+    /// Returns the desired number of voters.
     fn wanted(&self) -> usize {
         let staying: Vec<&Member> = self.members.iter().filter(|member| !member.leaving).collect();
         let eligible = staying.iter().filter(|member| member.voter != VoterPreference::Never).count();
@@ -274,20 +278,20 @@ impl World {
         let voters = &self.quorum.voters;
         let rest: BTreeSet<NodeId> = voters.difference(&self.quorum.rewound).copied().collect();
         if rest.len() < voters.len() && rest.difference(dead).count() * 2 > rest.len() {
-            return Err(format!("{:?} have forgotten what they promised, and vote", self.quorum.rewound));
+            return Err(format!("{:?} were rolled back and are still voters", self.quorum.rewound));
         }
         let votable = |member: &&Member| !member.leaving && member.voter != VoterPreference::Never;
         let living = self.members.iter().filter(votable).filter(|member| self.is_up(member.id)).count();
-        // A vote for one that never had the log would only make the quorum harder to reach.
+        // Promoting a member that never had the log would only make the quorum harder to reach.
         if living >= self.wanted() && voters.len() != self.wanted() {
-            return Err(format!("{} vote instead of {}", voters.len(), self.wanted()));
+            return Err(format!("{} voters instead of {}", voters.len(), self.wanted()));
         }
         let spare = self.members.iter().find(|member| {
             let free = !voters.contains(&member.id) && !dead.contains(&member.id) && self.is_up(member.id);
             free && !member.leaving && member.voter != VoterPreference::Never
         });
         match (voters.intersection(dead).next(), spare) {
-            (Some(lost), Some(spare)) => Err(format!("{lost} is dead and votes, {} could", spare.name)),
+            (Some(lost), Some(spare)) => Err(format!("{lost} is a dead voter, although {} could replace it", spare.name)),
             _ => Ok(()),
         }
     }

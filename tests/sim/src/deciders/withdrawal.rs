@@ -1,9 +1,12 @@
-//! [`net::dataplane::reach::Reach`] on every node of a world in which nodes die, and paths break alone, in groups and on
-//! one side. Main function: [`run`].
+//! Simulates each node's endpoint withdrawal (`Reach`) while nodes fail and paths break singly, in groups and in one
+//! direction.
 //!
-//! Judged for nodes that run, at every step: who is dead is not used, unless it is this node that looks cut off; who
-//! has been reachable for long is used; while cut off nothing changes; and a node that is not cut off has at most half of
-//! its peers dead (with one peer, that one).
+//! The invariants for every running node are:
+//!
+//! - A dead peer is not used, unless this node considers itself isolated.
+//! - A peer that has been reachable for long is used.
+//! - Nothing changes while the node is isolated.
+//! - A node that is not isolated has at most half of its peers dead, or its only peer.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,32 +19,32 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{Account, Size};
 
-/// Between two looks.
+/// Simulation step.
 const STEP: Duration = Duration::from_millis(250);
 
-/// Silence after which the overlay calls a path dead.
+/// Time without traffic after which the overlay considers a path dead.
 const DEAD_AFTER: Duration = Duration::from_secs(2);
 
-/// Silence after which the overlay has asked so often that a path which works has answered.
+/// Time without traffic after which the overlay has probed often enough that a working path has responded.
 const ASKED_AFTER: Duration = Duration::from_millis(1500);
 
-/// A path that held so long must be used again, whatever its past: the longest hysteresis, what it takes until the path
-/// is first heard of, and a step.
+/// A path that has worked for this long must be in use again: the longest hysteresis, plus the time to first contact,
+/// plus one step.
 const USED_AFTER: Duration = Duration::from_secs(65);
 
-/// Nodes whose views are judged: of a small world all. Each decides alone, so that more would show nothing new.
+/// Maximum number of nodes whose views are checked. Each decides independently, so more would show nothing new.
 const OBSERVERS: usize = 9;
 
-/// Paths that are looked at in a step, at most.
+/// Maximum paths evaluated per step.
 const PATHS: usize = 10_000;
 
-/// Longest time that a fault lasts.
+/// Maximum duration of a fault.
 const FAULT: Duration = Duration::from_secs(150);
 
-/// Chance of a fault in one step.
+/// Probability of a fault per step.
 const FAULT_CHANCE: f64 = 0.01;
 
-/// Chance that a sign of life arrives within one step of a path that works.
+/// Probability that a heartbeat arrives within one step on a working path.
 const HEARD_CHANCE: f64 = 0.7;
 
 /// One node's view of the others.
@@ -49,11 +52,11 @@ const HEARD_CHANCE: f64 = 0.7;
 struct Observer {
     reach: Reach,
     heard: BTreeMap<NodeId, Duration>,
-    /// Since when each path has worked without this node looking cut off.
+    /// Since when each path has worked without this node considering itself isolated.
     sound_since: BTreeMap<NodeId, Duration>,
 }
 
-/// Ends of faults: until then the node is down, or the path (an observer, and whom it hears) is broken.
+/// The true state: until when each node is down, and each path (observer, peer) is broken.
 #[derive(Debug, Default)]
 struct Truth {
     observers: Vec<NodeId>,
@@ -92,10 +95,10 @@ impl Truth {
     }
 }
 
-/// The life of one world.
+/// Runs one simulation.
 ///
 /// # Errors
-/// The invariant that did not hold, when and where.
+/// Describes the violated invariant, and when and where it happened.
 pub fn run(seed: u64, size: Size) -> Result<Account, String> {
     let mut rng = StdRng::seed_from_u64(seed);
     let nodes: Vec<NodeId> = (1..=size.nodes).map(NodeId).collect();
@@ -124,7 +127,7 @@ pub fn run(seed: u64, size: Size) -> Result<Account, String> {
 }
 
 impl Observer {
-    /// Looks once; returns how many peers are newly withdrawn or used again.
+    /// Runs one step, and returns how many peers were newly withdrawn or restored.
     fn look(
         &mut self,
         own: NodeId,
@@ -167,12 +170,12 @@ impl Observer {
         let withdrawn = self.reach.withdrawn();
         if self.reach.is_frozen() {
             self.sound_since.clear();
-            return if withdrawn == *before { Ok(()) } else { Err("cut off, and changed its mind".into()) };
+            return if withdrawn == *before { Ok(()) } else { Err("changed its withdrawals while isolated".into()) };
         }
         let dead: Vec<&NodeId> =
             states.iter().filter(|(_, state)| **state == PathState::Dead).map(|(id, _)| id).collect();
         if dead.len() > 1 && dead.len() * 2 > states.len() {
-            return Err(format!("{} of {} peers are dead, and it does not doubt itself", dead.len(), states.len()));
+            return Err(format!("{} of {} peers are dead, but it does not consider itself isolated", dead.len(), states.len()));
         }
         if let Some(id) = dead.iter().find(|id| !withdrawn.contains(id)) {
             return Err(format!("{id} is dead and used"));

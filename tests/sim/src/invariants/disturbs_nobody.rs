@@ -1,11 +1,11 @@
-//! An old member, with its old disk, moves nothing in the cluster that was recovered without it.
+//! A former member with its old disk does not affect a cluster that was recovered without it.
 
 use std::fmt::Debug;
 
-/// Judges the survivor's term, and whether it leads.
+/// Checks that the survivor's term and leadership are unchanged.
 ///
 /// # Errors
-/// Where it moved.
+/// Fails if they changed.
 pub(crate) fn judge<T: PartialEq + Debug>(before: &T, now: &T) -> Result<(), String> {
     if before == now { Ok(()) } else { Err(format!("the survivor's term and lead were {before:?} and are {now:?}")) }
 }

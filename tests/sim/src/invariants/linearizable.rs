@@ -2,10 +2,10 @@
 
 use crate::{Report, recovery::Before};
 
-/// Judges a run.
+/// Checks a run.
 ///
 /// # Errors
-/// The register whose answers no order explains.
+/// Names the register whose history is not linearizable.
 pub fn judge(report: &Report) -> Result<(), String> {
     let beginning = report.before.iter().flat_map(Before::as_operations);
     let operations: Vec<_> = beginning.chain(report.operations.iter().copied()).collect();

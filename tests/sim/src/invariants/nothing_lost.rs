@@ -1,4 +1,4 @@
-//! Every acknowledged write is in the history that watchers were told, and none that was surely refused is.
+//! Watchers see every acknowledged write, and none that was reported as not applied.
 
 use std::collections::BTreeSet;
 
@@ -7,10 +7,10 @@ use crate::{
     history::{Action, Ending, Value},
 };
 
-/// Judges a run.
+/// Checks a run.
 ///
 /// # Errors
-/// What is missing, or should not be there.
+/// Names the missing or unexpected write.
 pub fn judge(report: &Report) -> Result<(), String> {
     let told: BTreeSet<Value> = report.watchers.iter().flatten().map(|change| change.value).collect();
     for operation in &report.operations {

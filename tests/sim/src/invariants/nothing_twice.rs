@@ -1,13 +1,13 @@
-//! No write is applied twice: no value appears twice, and each register's counter has counted each once.
+//! No write is applied twice: no value appears twice, and each register's counter matches its number of changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{Report, client};
 
-/// Judges a run.
+/// Checks a run.
 ///
 /// # Errors
-/// What was applied twice.
+/// Names what was applied twice.
 pub fn judge(report: &Report) -> Result<(), String> {
     let (Some(changes), Some(last)) = (report.watchers.first(), report.finals.first()) else { return Ok(()) };
     let mut counts: BTreeMap<&str, i64> = BTreeMap::new();
@@ -24,7 +24,7 @@ pub fn judge(report: &Report) -> Result<(), String> {
         let told = began + counts.get(&*key).copied().unwrap_or(0);
         let counted = last.counter(&client::counter(register));
         if told != counted {
-            return Err(format!("{key}: {told} changes were told, {counted} counted"));
+            return Err(format!("{key}: {told} changes were watched, {counted} counted"));
         }
     }
     Ok(())

@@ -1,8 +1,8 @@
-//! Once all faults are healed, everything is as it should be again without a hand, in bounded time.
+//! Once all faults are healed, the cluster recovers by itself in bounded time.
 
 use std::{fmt::Debug, time::Duration};
 
-/// The complaint about what did not come to pass.
+/// Formats the message for a condition that was not reached in time.
 pub(crate) fn late(what: &str, patience: Duration, states: impl Debug) -> String {
     format!("{what} took over {patience:?}: {states:?}")
 }

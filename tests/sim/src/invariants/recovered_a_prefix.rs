@@ -1,11 +1,11 @@
-//! A recovery began with a state that was: see [`crate::recovery::began_with_a_prefix`].
+//! A recovery starts from a state that actually existed; see [`crate::recovery::began_with_a_prefix`].
 
 use crate::{Report, recovery};
 
-/// Judges a run.
+/// Checks a run.
 ///
 /// # Errors
-/// Where it did not.
+/// Fails if the recovered state is not a prefix of the old history.
 pub fn judge(report: &Report) -> Result<(), String> {
     report.before.as_ref().map_or(Ok(()), recovery::began_with_a_prefix)
 }

@@ -1,6 +1,6 @@
-//! A survivor that is recovered serves again.
+//! A recovered survivor serves requests again.
 
-/// The complaint about one that does not.
+/// Formats the message for a survivor that does not.
 pub(crate) fn refused(why: impl ToString) -> String {
     why.to_string()
 }

@@ -1,13 +1,13 @@
-//! All nodes hold the same in the end.
+//! All nodes end with the same state.
 
 use store::View;
 
 use crate::{Report, client, history::Value};
 
-/// Judges a run.
+/// Checks a run.
 ///
 /// # Errors
-/// Where they differ.
+/// Names the nodes that differ.
 pub fn judge(report: &Report) -> Result<(), String> {
     let held = |view: &View| -> Vec<(Value, i64)> {
         let registers = 0..client::KEYS;

@@ -1,13 +1,13 @@
-//! No node's agreement ends while its disk is as it was promised to be, and no process dies of a panic.
+//! Raft never stops on a node whose disk keeps its promises, and no process panics.
 
 use std::{fmt::Display, time::Duration};
 
-/// The complaint about a node whose agreement ended.
+/// Formats the message for a node on which Raft stopped.
 pub(crate) fn ended(id: u64, why: &str) -> String {
     format!("node {id}: {why}")
 }
 
-/// The complaint about software that ended by itself.
+/// Formats the message for a host's program that exited.
 pub(crate) fn died(at: Duration, why: impl Display) -> String {
     format!("at {at:?}: {why}")
 }

@@ -1,11 +1,11 @@
-//! No voter fewer for all that fails.
+//! Failures never shrink the voter set.
 
 use consensus::Status;
 
-/// Judges what a leader says.
+/// Checks a leader's status.
 ///
 /// # Errors
-/// Where fewer vote than should.
+/// Fails if there are too few voters.
 pub(crate) fn judge(status: &Status, wanted: u64) -> Result<(), String> {
     let voters = status.voters.len() as u64;
     if voters < wanted { Err(format!("{voters} of {wanted} nodes vote")) } else { Ok(()) }

@@ -1,13 +1,13 @@
-//! All watchers were told the same, in rising revisions, and it leads to the final state of every node.
+//! All watchers see the same events with increasing revisions, and those lead to every node's final state.
 
 use std::collections::BTreeMap;
 
 use crate::{Report, client, history::Value};
 
-/// Judges a run.
+/// Checks a run.
 ///
 /// # Errors
-/// Where they differ.
+/// Describes the first difference.
 pub fn judge(report: &Report) -> Result<(), String> {
     let Some(first) = report.watchers.first() else { return Ok(()) };
     if let Some(pair) = first.windows(2).find(|pair| pair[0].revision >= pair[1].revision) {
@@ -26,7 +26,7 @@ pub fn judge(report: &Report) -> Result<(), String> {
                 client::value(view, register),
             );
             if told != held {
-                return Err(format!("node {}: register {register} holds {held:#x}, was told {told:#x}", node + 1));
+                return Err(format!("node {}: register {register} holds {held:#x}, but watchers saw {told:#x}", node + 1));
             }
         }
     }

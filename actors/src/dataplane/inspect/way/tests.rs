@@ -1,4 +1,4 @@
-//! One namespace with a policy and a Service: what is said of connections there.
+//! Tests connection traces in one namespace with a policy and a Service.
 
 use membership::{KeyFingerprint, Role, VoterPreference};
 use serde_json::json;
@@ -10,7 +10,7 @@ fn pod(app: &str, address: &str) -> Pod {
     Pod::read(&object).unwrap()
 }
 
-/// The node of all pods.
+/// The node that runs all pods.
 fn node() -> Member {
     Member {
         id: NodeId(1),
@@ -59,7 +59,7 @@ fn facts() -> Facts {
     }
 }
 
-/// What the last step of the only way says.
+/// Checks the last step of the only path.
 fn check(from: &str, to: &str, reached: bool, says: &str) {
     let found = follow(&facts(), from, to, "tcp").unwrap();
     let last = found.ways.iter().flat_map(|way| &way.steps).next_back().unwrap();
@@ -68,7 +68,7 @@ fn check(from: &str, to: &str, reached: bool, says: &str) {
 }
 
 #[test]
-fn the_last_step_names_what_drops_a_packet() {
+fn last_step_names_what_drops_packet() {
     check("a/shop", "front:80", true, "ingress of a/web: allowed by only-shop");
     check("a/other", "front:80", false, "ingress of a/web: dropped: isolated by only-shop");
     check("a/shop", "a/web:8081", false, "only-shop");
@@ -78,7 +78,7 @@ fn the_last_step_names_what_drops_a_packet() {
 }
 
 #[test]
-fn a_name_is_asked_at_each_address_that_the_pod_can_ask() {
+fn traces_each_address_in_pod_families() {
     let mut facts = facts();
     let mut join = |name: &str, address: &str| {
         let pod = facts.pods.get_mut(&ObjectKey::new("a", name)).unwrap();
@@ -95,17 +95,17 @@ fn a_name_is_asked_at_each_address_that_the_pod_can_ask() {
 }
 
 #[test]
-fn a_gateways_service_leads_to_the_proxy_of_the_pods_node() {
+fn gateway_service_leads_to_local_proxy() {
     let mut facts = facts();
     facts.services.values_mut().for_each(|service| service.is_gateway = true);
     let found = follow(&facts, "a/other", "front:80", "tcp").unwrap();
-    let [way] = &found.ways[..] else { panic!("one way") };
+    let [way] = &found.ways[..] else { panic!("expected one path") };
     assert_eq!((&*way.end, way.reached), ("10.42.0.1:7445", true));
     assert!(way.steps[1].why.contains("reaches its own node"));
 }
 
 #[test]
-fn an_administrators_rule_is_named() {
+fn names_denying_cluster_policy_rule() {
     let rule = json!({ "name": "no-web", "action": "Deny", "from": [{ "namespaces": {} }] });
     let ssh = json!({
         "name": "no-ssh", "action": "Deny", "to": [{ "networks": ["10.0.0.0/24"] }],
@@ -122,7 +122,7 @@ fn an_administrators_rule_is_named() {
 }
 
 #[test]
-fn what_is_not_there_is_named() {
+fn errors_name_missing_object() {
     let told = |from: &str, to: &str| follow(&facts(), from, to, "tcp").unwrap_err();
     assert!(told("a/none", "front:80").contains("no pod a/none"));
     assert!(told("a/shop", "none:80").contains("no Service a/none"));

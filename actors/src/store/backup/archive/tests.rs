@@ -1,4 +1,4 @@
-//! Backups that are whole, and what becomes of them.
+//! Tests of the backup format with intact and corrupted input.
 
 use super::*;
 
@@ -29,7 +29,7 @@ fn unpack(bytes: &[u8]) -> Result<(Header, Vec<Vec<u8>>), ArchiveError> {
 }
 
 #[test]
-fn what_was_written_is_read_again() {
+fn round_trips() {
     let rows: [&[&[u8]]; 3] = [&[], &[b"one"], &[b"one", b"two"]];
     for chunks in rows {
         let (read, found) = unpack(&archive(chunks)).unwrap();
@@ -38,7 +38,7 @@ fn what_was_written_is_read_again() {
 }
 
 #[test]
-fn every_flipped_bit_and_every_cut_is_noticed() {
+fn detects_every_bit_flip_and_truncation() {
     let whole = archive(&[b"one", b"two"]);
     for place in 0..whole.len() {
         for bit in 0..8 {
@@ -52,31 +52,31 @@ fn every_flipped_bit_and_every_cut_is_noticed() {
 }
 
 #[test]
-fn a_refusal_says_what_to_do() {
+fn errors_suggest_a_fix() {
     let whole = archive(&[b"one"]);
     let newer = [&whole[..8], &[2, 0, 0, 0], &whole[12..]].concat();
     let longer = [&whole[..], b"x"].concat();
     let rows: [(&[u8], &str); 4] = [
-        (b"apiVersion: v1\nkind: List", "name a file that `mesh backup` wrote"),
-        (&newer, "form 2 and this release reads up to 1: restore it with the release that wrote it"),
-        (&longer, "something follows its end"),
-        (&whole[..whole.len() - 1], "cut off: it ends after"),
+        (b"apiVersion: v1\nkind: List", "specify a file written by `mesh backup`"),
+        (&newer, "format version 2, but this release reads up to 1: restore it with the release that wrote it"),
+        (&longer, "trailing data after the checksum"),
+        (&whole[..whole.len() - 1], "truncated after"),
     ];
     for (bytes, part) in rows {
         let said = unpack(bytes).unwrap_err().to_string();
         assert!(said.contains(part), "{said}");
     }
     let refused = read(whole.as_slice(), |_| Err("no such chunk".into())).unwrap_err().to_string();
-    assert!(refused.contains("damaged, before byte") && refused.contains("no such chunk"), "{refused}");
+    assert!(refused.contains("corrupted before byte") && refused.contains("no such chunk"), "{refused}");
 }
 
 #[test]
-fn a_header_is_not_shown_with_its_key() {
+fn debug_output_omits_cluster_key() {
     assert!(!format!("{:?}", header()).contains("key"));
 }
 
 #[test]
-fn a_stored_backup_is_read_for_ever() {
+fn reads_first_release_sample() {
     let sample: Vec<u8> = SAMPLE.split_whitespace().flat_map(|line| line.as_bytes().chunks(2)).map(byte).collect();
     assert_eq!(unpack(&sample).unwrap(), (header(), vec![b"one".to_vec()]));
 }
@@ -85,7 +85,7 @@ fn byte(digits: &[u8]) -> u8 {
     u8::from_str_radix(std::str::from_utf8(digits).unwrap(), 16).unwrap()
 }
 
-/// Of the first release, with a field that it did not know.
+/// A backup from the first release, with one unknown header field.
 const SAMPLE: &str = "
 6d6573686261636b01000000b40000007b22636c7573746572223a226331222c226e6f6465223a226e31222c2272656c65617365223a2230
 2e312e30222c2263726561746564223a372c227265766973696f6e223a392c22666561747572654c6576656c223a312c22636c7573746572

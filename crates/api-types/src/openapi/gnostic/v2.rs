@@ -85,7 +85,7 @@ static SCHEMA: Message = Message {
     ..Message::NONE
 };
 
-/// Places of parameters: value of `in`, the fields from a list element to the message, the message.
+/// Parameter locations: the value of `in`, the wrapper field numbers, and the message.
 pub(super) static PARAMETERS: &[(&str, &[u32], &Message)] = &[
     ("body", &[1, 1], &BODY_PARAMETER),
     ("query", &[1, 2, 3], &QUERY_PARAMETER),

@@ -1,5 +1,7 @@
-//! What a version of a definition may say. Main function: [`check_all`]. What all versions say alike is told once, where definitions had it
-//! before they had versions: paths are upstream's.
+//! Validation of a CRD's `spec.versions`.
+//!
+//! As upstream, an error in a field that is identical in all versions is reported once, under its legacy top-level
+//! path.
 
 use rules::Steps;
 use serde_json::Value;
@@ -10,10 +12,10 @@ use crate::field::{Errors, Path};
 use crate::kinds::read::{items, text};
 use crate::names;
 
-/// Most fields that a version lets people select by.
+/// Maximum number of selectable fields per version.
 const SELECTABLE_MAX: usize = 8;
 
-/// Checks all versions.
+/// Validates all versions.
 pub(super) fn check_all(versions: &[Value], errors: &mut Errors) {
     let parent = SPEC.child("versions");
     let is_shared = |field: &&str| versions.windows(2).all(|two| two[0].get(*field) == two[1].get(*field));

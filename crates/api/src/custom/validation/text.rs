@@ -1,5 +1,4 @@
-//! Whether the rules of a schema make sense: they can be read, fit the types around them, and cost no more than they may. Main function:
-//! [`check`]. The estimates and their limits are upstream's.
+//! Static checks of a CRD's CEL rules: syntax, types and estimated cost. The estimates and limits are upstream's.
 
 use rules::types::{REQUEST_BYTES, least};
 use rules::{Found, Rule, Type};
@@ -9,19 +8,19 @@ use crate::expression::{self, Wanted};
 use crate::field::{Errors, Path};
 use crate::kinds::read::{is_true, items, text};
 
-/// Steps that one rule may be estimated to take, and all of a version.
+/// Maximum estimated cost of one rule. `TOTAL_MAX` is the maximum for all rules of a version.
 const COST_MAX: u64 = 10_000_000;
 const TOTAL_MAX: u64 = 100_000_000;
 
-/// Where a schema stands.
+/// What a schema inherits from the schemas that enclose it.
 struct Place<'a> {
-    /// How often its value may occur; `None`: as often as a request has room for.
+    /// How many times the value can occur. `None` means that only the request size limits it.
     many: Option<u64>,
-    /// From where on a value cannot be told from another that was there before.
+    /// The outermost path below which a value cannot be correlated with its old value.
     lost: Option<&'a Path<'a>>,
 }
 
-/// Checks the rules of the schema of a version.
+/// Checks all rules in the schema of one version.
 pub(in crate::custom) fn check(schema: &Value, at: &Path<'_>, errors: &mut Errors) {
     let mut total = 0;
     level(schema, true, at, &Place { many: Some(1), lost: None }, &mut total, errors);
@@ -61,7 +60,7 @@ fn level(schema: &Value, is_root: bool, at: &Path<'_>, place: &Place<'_>, total:
     }
 }
 
-/// What is said where a rule does not hold.
+/// Checks a rule's `message`, `reason` and `fieldPath`.
 fn told(one: &Value, schema: &Value, path: &Path<'_>, errors: &mut Errors) {
     const REASONS: &[&str] = &["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
     let said = |field: &str| one.get(field).and_then(Value::as_str);
@@ -82,7 +81,7 @@ fn told(one: &Value, schema: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// Whether a path, `.a['b'].c`, leads to a field that a schema knows.
+/// Returns whether a path such as `.a['b'].c` refers to a field in the schema.
 fn leads(path: &str, schema: &Value) -> bool {
     let step = match (path.strip_prefix("['"), path.strip_prefix('.')) {
         (Some(quoted), _) => quoted.split_once("']"),
@@ -164,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_fit_their_place() {
+    fn checks_rules_against_their_schema() {
         assert!(told("map", "self.size >= oldSelf.size").is_empty());
         for (list, rule, why) in [
             (

@@ -1,4 +1,4 @@
-//! What is wrong with policies and bindings is told.
+//! Validation tests for admission policies and bindings.
 
 use super::*;
 use crate::field::Errors;
@@ -18,7 +18,7 @@ fn constraints(operations: &[&str]) -> Value {
 }
 
 #[test]
-fn a_policy_has_rules_that_can_be_read() {
+fn validates_policy_expressions() {
     let policy = |rule: &str| {
         let rule = json!({ "expression": rule });
         told(
@@ -35,7 +35,7 @@ fn a_policy_has_rules_that_can_be_read() {
 }
 
 #[test]
-fn only_what_is_made_or_changed_is_changed_first() {
+fn mutations_match_only_create_and_update() {
     let policy = |operations: &[&str]| {
         let change = json!({ "patchType": "JSONPatch", "jsonPatch": { "expression": "[]" } });
         told(&MUTATING_ADMISSION_POLICY, json!({ "matchConstraints": constraints(operations), "mutations": [change] }))
@@ -45,7 +45,7 @@ fn only_what_is_made_or_changed_is_changed_first() {
 }
 
 #[test]
-fn a_binding_says_what_a_refusal_means() {
+fn binding_requires_validation_actions() {
     let binding = |actions: &[&str]| {
         told(&VALIDATING_ADMISSION_POLICY_BINDING, json!({ "policyName": "a", "validationActions": actions }))
     };
@@ -55,7 +55,7 @@ fn a_binding_says_what_a_refusal_means() {
 }
 
 #[test]
-fn its_status_tells_what_does_not_fit_the_kinds_it_is_for() {
+fn status_reports_type_check_warnings() {
     let rules = json!([{ "apiGroups": ["apps"], "apiVersions": ["v1"], "resources": ["deployments"], "operations": ["CREATE"] }]);
     let mut policy = json!({ "metadata": { "name": "a" }, "spec": {
         "matchConstraints": { "resourceRules": rules },

@@ -1,5 +1,7 @@
-//! Whether a policy's expressions fit the kinds that it is for. It is taken either way: its status tells what does not fit. Main function:
-//! [`warnings`]. Spec: <https://kubernetes.io/docs/reference/access-authn-authz/validating-admission-policy/#type-checking>.
+//! Type-checks a policy's expressions against the kinds that it matches. Failures do not reject the policy; they appear
+//! as warnings in its status.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/validating-admission-policy/#type-checking>.
 
 use rules::types::{Fields, Object};
 use rules::{Rule, Type};
@@ -11,10 +13,10 @@ use super::super::{
 };
 use crate::{expression, facts};
 
-/// Most kinds that it is held to.
+/// Maximum number of kinds that a policy is checked against.
 const KINDS_MAX: usize = 10;
 
-/// Variables by their names, with their types.
+/// The names and types of a policy's variables.
 #[derive(Debug)]
 struct Variables<'a>(Vec<(&'a str, Type<'a>)>);
 
@@ -28,7 +30,7 @@ impl Fields for Variables<'_> {
     }
 }
 
-/// What does not fit, as `status.typeChecking` tells it.
+/// Returns the value of `status.typeChecking`.
 pub(super) fn warnings(policy: &Value) -> Value {
     let kinds = named(policy);
     let mut all = Vec::new();
@@ -45,7 +47,7 @@ pub(super) fn warnings(policy: &Value) -> Value {
     if all.is_empty() { json!({}) } else { json!({ "expressionWarnings": all }) }
 }
 
-/// The built-in kinds that its rules name in full.
+/// Returns the built-in kinds that the policy's rules match without wildcards.
 fn named(policy: &Value) -> Vec<&'static Kind> {
     let rules = items(policy, "/spec/matchConstraints/resourceRules");
     let has = |rule: &Value, field: &str, name: &str| items(rule, field).iter().any(|one| one == name);
@@ -59,7 +61,7 @@ fn named(policy: &Value) -> Vec<&'static Kind> {
     KINDS.iter().copied().filter(|kind| names(kind)).take(KINDS_MAX).collect()
 }
 
-/// Why an expression does not fit a kind.
+/// Returns the type error of an expression for one kind, if any.
 fn fault(policy: &Value, kind: &Kind, written: &str) -> Option<String> {
     let is = Type::Object(Object::Other(facts::ty(kind.type_name)?));
     let mut known = expression::of_admission();
@@ -71,7 +73,7 @@ fn fault(policy: &Value, kind: &Kind, written: &str) -> Option<String> {
     let mut variables = Variables(Vec::new());
     for one in items(policy, "/spec/variables") {
         let (name, written) = (text(one, "/name"), text(one, "/expression"));
-        // Variables are known to those that come after them; what is wrong with one is told where it is used.
+        // A variable is visible to the variables after it. One that fails to type-check is treated as untyped.
         let found =
             Rule::read(written).and_then(|rule| rule.check(written, &known)).map_or(Type::Any, |found| found.is);
         variables.0.push((name, found));

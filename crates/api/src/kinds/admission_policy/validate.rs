@@ -1,4 +1,4 @@
-//! What policies and bindings may say. Main functions: [`validating`], [`mutating`], [`binding`]; paths and words are upstream's.
+//! Validation of admission policies and bindings, with upstream's field paths and messages.
 
 use std::collections::BTreeSet;
 
@@ -20,12 +20,12 @@ use crate::{
 
 const SPEC: Path<'static> = Path::new("spec");
 
-/// Most annotations that it makes for audit logs.
+/// Maximum number of audit annotations.
 const ANNOTATIONS_MAX: usize = 20;
 
 const REASONS: &[&str] = &["Forbidden", "Invalid", "RequestEntityTooLarge", "Unauthorized"];
 
-/// Checks a policy that refuses.
+/// Validates a ValidatingAdmissionPolicy.
 pub(super) fn validating(policy: &Value, errors: &mut Errors) {
     common(policy, errors);
     let scope = Scope::of(policy);
@@ -73,7 +73,7 @@ fn validation(one: &Value, scope: &Scope, path: &Path<'_>, errors: &mut Errors) 
     }
 }
 
-/// Checks a policy that changes objects.
+/// Validates a MutatingAdmissionPolicy.
 pub(super) fn mutating(policy: &Value, errors: &mut Errors) {
     common(policy, errors);
     changes_only(policy, "/spec/matchConstraints/resourceRules", "matchConstraints", errors);
@@ -109,7 +109,7 @@ fn mutation(one: &Value, scope: &Scope, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// Only what is made or changed can be changed first.
+/// Checks that mutation rules match only CREATE and UPDATE.
 fn changes_only(of: &Value, pointer: &str, parent: &str, errors: &mut Errors) {
     const ALLOWED: &[&str] = &["*", "CREATE", "UPDATE"];
     let said = items(of, pointer).iter().flat_map(|rule| items(rule, "/operations")).filter_map(Value::as_str);
@@ -119,7 +119,7 @@ fn changes_only(of: &Value, pointer: &str, parent: &str, errors: &mut Errors) {
         .for_each(|operation| errors.not_supported(&rules.child("operations"), operation, &allowed));
 }
 
-/// What both sorts of policy have.
+/// Validates the fields that both policy kinds have.
 fn common(policy: &Value, errors: &mut Errors) {
     let (failure, allowed) = (text(policy, "/spec/failurePolicy"), ["Fail", "Ignore"]);
     if !allowed.contains(&failure) {
@@ -166,7 +166,7 @@ fn is_identifier(name: &str) -> bool {
         && !rules::names::is_reserved(name)
 }
 
-/// What a policy's expressions see. Variables are known to those that come after them.
+/// The names visible to a policy's expressions. A variable is visible to the variables after it.
 #[derive(Debug)]
 struct Scope {
     has_parameters: bool,
@@ -189,14 +189,14 @@ impl Scope {
         Self { has_parameters: policy.pointer("/spec/paramKind").is_some_and(Value::is_object), variables }
     }
 
-    /// All but the variables.
+    /// Returns all top-level names except `variables`.
     fn known<'a>(&self) -> Vec<(&'static str, Type<'a>)> {
         let mut known = expression::of_admission();
         known.extend(self.has_parameters.then_some(("params", Type::Any)));
         known
     }
 
-    /// An expression that has to be there.
+    /// Checks a required expression.
     fn check(&self, (of, field): (&Value, &str), wanted: Wanted, missing: &str, path: &Path<'_>, errors: &mut Errors) {
         let written = of.get(field).and_then(Value::as_str).unwrap_or_default();
         if written.trim().is_empty() {
@@ -227,7 +227,7 @@ fn resources(constraints: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// Checks a binding; one of a policy that refuses says what that means.
+/// Validates a binding. A binding of a validating policy must have `validationActions`.
 pub(super) fn binding(binding: &Value, refuses: bool, errors: &mut Errors) {
     let path = SPEC.child("policyName");
     match text(binding, "/spec/policyName") {

@@ -1,4 +1,4 @@
-//! What a request for a certificate says: PKCS #10 (RFC 2986) in PEM. Main type: [`Request`].
+//! Parses the PEM-encoded PKCS #10 request (RFC 2986) in `spec.request`.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
@@ -12,34 +12,34 @@ use x509_parser::{
 
 use super::super::read::text;
 
-/// The largest that is looked at, in bytes.
+/// Maximum size of a request, in bytes.
 const BYTES_MAX: usize = 64 << 10;
 
-/// Whom a certificate is to name.
+/// The subject and alternative names of a certificate request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Request {
-    /// As it was signed by the one who wants it, DER.
+    /// The signed request, DER-encoded.
     pub der: Vec<u8>,
     /// The common name.
     pub name: String,
-    /// The organizations: a user's groups.
+    /// The organizations, which become the user's groups.
     pub organizations: Vec<String>,
-    /// Other names that hosts are called by.
+    /// DNS subject alternative names.
     pub hosts: Vec<String>,
-    /// Addresses.
+    /// IP address subject alternative names.
     pub addresses: Vec<Vec<u8>>,
-    /// Names of mailboxes, URIs and others.
+    /// The number of other subject alternative names, such as email addresses and URIs.
     pub others: usize,
 }
 
-/// Reads the request of an object.
+/// Parses and verifies the request of a CertificateSigningRequest.
 ///
 /// # Errors
-/// Why it is none, or is not signed by the key that it names.
+/// Fails if the request is malformed or not signed by its own key.
 pub fn read(object: &Value) -> Result<Request, String> {
     let pem = STANDARD.decode(text(object, "/spec/request")).map_err(|error| error.to_string())?;
     if pem.len() > BYTES_MAX {
-        return Err(format!("it has more than {BYTES_MAX} bytes"));
+        return Err(format!("the request is larger than {BYTES_MAX} bytes"));
     }
     let none = || "PEM block type must be CERTIFICATE REQUEST".to_owned();
     let (_, block) = parse_x509_pem(&pem).map_err(|_| none())?;
@@ -47,7 +47,7 @@ pub fn read(object: &Value) -> Result<Request, String> {
         return Err(none());
     }
     let (_, read) = X509CertificationRequest::from_der(&block.contents).map_err(|error| error.to_string())?;
-    read.verify_signature().map_err(|_| "its signature is not that of its key".to_owned())?;
+    read.verify_signature().map_err(|_| "the request's signature does not match its public key".to_owned())?;
     let subject = &read.certification_request_info.subject;
     let words = |oid| {
         let all = subject.iter_attributes().filter(move |one| *one.attr_type() == oid);

@@ -1,5 +1,6 @@
-//! What the signers of Kubernetes itself make of a request. Main function: [`due`]. Spec:
-//! <https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/#kubernetes-signers>.
+//! The rules of the built-in Kubernetes signers.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/#kubernetes-signers>.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -10,25 +11,25 @@ use crate::{
     meta,
 };
 
-/// How long a request that nobody decided is kept, in seconds.
+/// How long a pending request is retained, in seconds.
 const UNDECIDED_SECONDS: i64 = 24 * 3600;
 
-/// How long one that was decided is kept.
+/// How long a decided request is retained, in seconds.
 const DECIDED_SECONDS: i64 = 3600;
 
-/// Signs for kubelets as clients.
+/// The signer of kubelet client certificates.
 const KUBELETS: &str = "kubernetes.io/kube-apiserver-client-kubelet";
 
-/// Whose certificate it is to be.
+/// What a certificate is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// A user's.
+    /// Client authentication.
     Client,
-    /// A server's.
+    /// Server authentication.
     Server,
 }
 
-/// What to sign for a request that was approved, or why it cannot be; `None` where there is nothing to do.
+/// Returns what to sign for an approved request, or why it cannot be signed. Returns `None` if there is nothing to do.
 #[must_use]
 pub fn due(one: &Value) -> Option<Result<(Purpose, Request), String>> {
     let waits =
@@ -46,7 +47,8 @@ pub fn due(one: &Value) -> Option<Result<(Purpose, Request), String>> {
     waits.then(checked)
 }
 
-/// For a request of a kubelet that nobody decided yet: which right has it approved, renewal of its own certificate or a first one.
+/// Returns the permission needed to auto-approve a pending kubelet request: `selfnodeclient` for a renewal,
+/// `nodeclient` for a first certificate.
 #[must_use]
 pub fn right_of_kubelet(one: &Value) -> Option<&'static str> {
     let waits = text(one, "/spec/signerName") == KUBELETS && !DECIDED.iter().any(|decided| is(one, decided));
@@ -55,7 +57,7 @@ pub fn right_of_kubelet(one: &Value) -> Option<&'static str> {
     Some(if text(one, "/spec/username") == request.name { "selfnodeclient" } else { "nodeclient" })
 }
 
-/// Whether nobody needs it any more.
+/// Returns whether the request is old enough to be garbage-collected.
 #[must_use]
 pub fn is_old(one: &Value, now: Timestamp) -> bool {
     let decided =
@@ -71,13 +73,13 @@ fn usages(one: &Value) -> Vec<&str> {
     items(one, "/spec/usages").iter().filter_map(Value::as_str).collect()
 }
 
-/// All that is needed is there, and nothing else but what keys are exchanged with.
+/// Checks that all required usages are present, and no others except digital signature and key encipherment.
 fn uses(usages: &[&str], needed: &[&str]) -> Result<(), &'static str> {
     let allowed = ["digital signature", "key encipherment"];
     let is_fine = |usage: &&str| needed.contains(usage) || allowed.contains(usage);
     match needed.iter().all(|one| usages.contains(one)) && usages.iter().all(is_fine) {
         true => Ok(()),
-        false => Err("usages did not match what this signer signs for"),
+        false => Err("usages do not match those that this signer allows"),
     }
 }
 
@@ -85,7 +87,7 @@ fn client(_: &Request, usages: &[&str]) -> Result<Purpose, &'static str> {
     uses(usages, &["client auth"]).map(|()| Purpose::Client)
 }
 
-/// The name of a node.
+/// Checks that the subject is a node identity.
 fn of_node(request: &Request) -> Result<(), &'static str> {
     if request.organizations != ["system:nodes"] {
         return Err("subject organization is not system:nodes");
@@ -127,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn each_signer_signs_for_its_own_purpose_only() {
+    fn signers_accept_only_their_usages() {
         let (node, jane) =
             (|hosts: &[&str]| request("system:node:a", &["system:nodes"], hosts), request("jane", &["devs"], &[]));
         assert_eq!(client(&jane, &["client auth"]), Ok(Purpose::Client));
@@ -141,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn old_requests_are_forgotten() {
+    fn old_requests_expire() {
         let now: Timestamp = "2026-01-03T00:00:00Z".parse().expect("a time");
         let made = |conditions: Value| json!({ "metadata": { "creationTimestamp": "2026-01-02T12:00:00Z" }, "status": { "conditions": conditions } });
         assert!(!is_old(&made(json!([])), now));

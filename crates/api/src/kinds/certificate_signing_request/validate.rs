@@ -1,4 +1,4 @@
-//! What a request may say, and who may change what of it. Main functions: [`whole`], [`part`]; paths and words are upstream's.
+//! Validation of CertificateSigningRequests, with upstream's field paths and messages.
 
 use std::collections::BTreeSet;
 
@@ -45,10 +45,10 @@ const USAGES: &[&str] = &[
     "timestamping",
 ];
 
-/// Shortest life that can be asked for, in seconds.
+/// Minimum value of `expirationSeconds`.
 const SECONDS_MIN: i64 = 600;
 
-/// Checks a request by itself.
+/// Validates a request.
 pub(super) fn whole(one: &Value, errors: &mut Errors) {
     if let Err(why) = read(one) {
         errors.invalid(&SPEC.child("request"), text(one, "/spec/request"), why);
@@ -77,7 +77,7 @@ pub(super) fn whole(one: &Value, errors: &mut Errors) {
     }
 }
 
-/// `example.com/name`.
+/// Validates a signer name of the form `example.com/name`.
 fn signer(name: &str, errors: &mut Errors) {
     let path = SPEC.child("signerName");
     if name.is_empty() {
@@ -148,7 +148,8 @@ fn certificates(written: &str) -> Result<(), String> {
     if count == 0 { Err("must contain at least one CERTIFICATE PEM block".to_owned()) } else { Ok(()) }
 }
 
-/// `(part, new, old)`: a decision stays, comes through `approval` only, and a certificate is set once, through `status`.
+/// Validates an update through the subresource `part`. Decisions cannot be removed and are made only through
+/// `approval`. The certificate is set once, through `status`.
 pub(super) fn part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
     let path = STATUS.child("conditions");
     let of = |one: &Value, sort: &str| -> Vec<Value> {

@@ -1,4 +1,4 @@
-//! CronJobs on their way in: defaults, checks, cells.
+//! Tests of CronJob defaults, validation and Table cells.
 
 use jiff::Timestamp;
 
@@ -7,7 +7,7 @@ use super::*;
 fn object(change: &Value) -> Value {
     let pods = json!({ "restartPolicy": "Never", "containers": [{ "name": "c", "image": "a:1" }] });
     let mut spec = json!({ "schedule": "@hourly", "jobTemplate": { "spec": { "template": { "spec": pods } } } });
-    crate::patch::merge(&mut spec, change.to_string().as_bytes()).expect("a sound change");
+    crate::patch::merge(&mut spec, change.to_string().as_bytes()).expect("a valid patch");
     let mut object = json!({ "metadata": { "name": "a" }, "spec": spec });
     crate::default::apply(&mut object, crate::facts::ty(TYPE).expect("built in"));
     default(&mut object);
@@ -21,17 +21,17 @@ fn check(change: Value, expect: &[&str]) {
 }
 
 #[test]
-fn what_is_left_open_is_filled_in() {
+fn applies_defaults() {
     let spec = object(&json!({}))["spec"].clone();
     let fields = ["concurrencyPolicy", "suspend", "successfulJobsHistoryLimit", "failedJobsHistoryLimit", "timeZone"];
     let expect = [json!("Allow"), json!(false), json!(3), json!(1), Value::Null];
     assert_eq!(fields.map(|field| spec.get(field).cloned().unwrap_or_default()), expect);
-    assert_eq!(spec["jobTemplate"]["spec"].get("backoffLimit"), None, "that is for the Job to say");
+    assert_eq!(spec["jobTemplate"]["spec"].get("backoffLimit"), None, "the Job applies this default");
     assert_eq!(spec["jobTemplate"]["spec"]["template"]["spec"]["dnsPolicy"], "ClusterFirst");
 }
 
 #[test]
-fn schedules_zones_and_templates_are_sound() {
+fn validates_schedule_time_zone_and_template() {
     check(json!({}), &[]);
     check(json!({ "schedule": "" }), &["spec.schedule: Required value"]);
     check(
@@ -81,7 +81,7 @@ fn schedules_zones_and_templates_are_sound() {
 }
 
 #[test]
-fn a_name_leaves_room_for_the_minute() {
+fn name_leaves_room_for_job_suffix() {
     let told = |letters: usize| {
         let mut object = object(&json!({}));
         meta::set_name(&mut object, "a".repeat(letters));
@@ -94,11 +94,11 @@ fn a_name_leaves_room_for_the_minute() {
 }
 
 #[test]
-fn what_was_let_in_before_stays() {
+fn update_tolerates_legacy_values() {
     let old = object(&json!({ "schedule": "TZ=UTC @daily" }));
     let told = |change: Value| {
         let mut new = old.clone();
-        crate::patch::merge(&mut new, json!({ "spec": change }).to_string().as_bytes()).expect("a sound change");
+        crate::patch::merge(&mut new, json!({ "spec": change }).to_string().as_bytes()).expect("a valid patch");
         let mut errors = Errors::new();
         validate_update(&new, &old, &mut errors);
         errors.to_string()
@@ -109,7 +109,7 @@ fn what_was_let_in_before_stays() {
 }
 
 #[test]
-fn cells_are_those_of_kubectl() {
+fn table_matches_kubectl() {
     let mut object = object(&json!({ "timeZone": "Europe/Berlin" }));
     object["status"] = json!({ "active": [{}], "lastScheduleTime": "2026-01-01T00:00:00Z" });
     let now: Timestamp = "2026-01-01T00:01:00Z".parse().unwrap();

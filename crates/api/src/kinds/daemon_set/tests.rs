@@ -1,4 +1,4 @@
-//! DaemonSets on their way in: defaults, checks, generations, cells.
+//! Tests of DaemonSet defaults, validation, generations and Table cells.
 
 use super::super::workload::tests::{check, check_cells, check_status, check_update, created, object};
 use super::*;
@@ -6,7 +6,7 @@ use super::*;
 const KIND: &Kind = &DAEMON_SET;
 
 #[test]
-fn a_plain_one_is_given_defaults() {
+fn applies_defaults() {
     let made = created(KIND, &json!({}));
     let rolling = json!({ "type": "RollingUpdate", "rollingUpdate": { "maxSurge": 0, "maxUnavailable": 1 } });
     assert_eq!((&made["spec"]["updateStrategy"], &made["spec"]["revisionHistoryLimit"]), (&rolling, &json!(10)));
@@ -20,7 +20,7 @@ fn a_plain_one_is_given_defaults() {
 }
 
 #[test]
-fn what_it_may_be_is_told_in_upstreams_words() {
+fn validates_with_upstream_messages() {
     check(KIND, json!({}), &[]);
     let mismatch =
         "spec.template.metadata.labels: Invalid value: {\"app\":\"x\"}: `selector` does not match template `labels`";
@@ -47,7 +47,7 @@ fn what_it_may_be_is_told_in_upstreams_words() {
 }
 
 #[test]
-fn one_of_surge_and_unavailable_counts() {
+fn requires_exactly_one_of_surge_and_unavailable() {
     let rolling = |surge: Value, unavailable: Value| json!({ "updateStrategy": { "type": "RollingUpdate", "rollingUpdate": { "maxSurge": surge, "maxUnavailable": unavailable } } });
     let at = "spec.updateStrategy.rollingUpdate";
     check(KIND, rolling(json!(1), json!(0)), &[]);
@@ -64,7 +64,7 @@ fn one_of_surge_and_unavailable_counts() {
 }
 
 #[test]
-fn templates_are_counted_and_the_selector_stays() {
+fn counts_template_generations_and_keeps_selector() {
     let check = |change: &dyn Fn(&mut Value), generation, templates: &str, expect: &[&str]| {
         let new = check_update(KIND, change, generation, expect);
         assert_eq!(meta::annotation(&new, TEMPLATE_GENERATION), Some(templates));
@@ -79,7 +79,7 @@ fn templates_are_counted_and_the_selector_stays() {
 }
 
 #[test]
-fn counts_of_a_status_are_sound() {
+fn validates_status_counts() {
     check_status(KIND, json!({ "numberReady": 1, "collisionCount": 1 }), &[]);
     check_status(KIND, json!({}), &["status.collisionCount: Invalid value: 0: cannot be decremented"]);
     let below = "status.numberUnavailable: Invalid value: -1: must be greater than or equal to 0";
@@ -87,7 +87,7 @@ fn counts_of_a_status_are_sound() {
 }
 
 #[test]
-fn cells_are_those_of_kubectl() {
+fn table_matches_kubectl() {
     let status = json!({
         "desiredNumberScheduled": 5, "currentNumberScheduled": 4, "numberReady": 3, "updatedNumberScheduled": 2,
         "numberAvailable": 1,

@@ -1,4 +1,4 @@
-//! Checks of an EndpointSlice.
+//! Validation of EndpointSlices.
 
 use serde_json::Value;
 
@@ -21,7 +21,7 @@ const MAX_PORTS: usize = 20_000;
 const MAX_HINTS: usize = 8;
 const MAX_TOPOLOGY: usize = 16;
 
-/// Checks a slice by itself.
+/// Validates a slice.
 pub(super) fn validate(slice: &Value, errors: &mut Errors) {
     let path = Path::new("addressType");
     match text(slice, "/addressType") {
@@ -33,7 +33,7 @@ pub(super) fn validate(slice: &Value, errors: &mut Errors) {
     check_ports(slice, errors);
 }
 
-/// The kind of addresses stays.
+/// `addressType` is immutable.
 pub(super) fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     if text(new, "/addressType") != text(old, "/addressType") {
         errors.invalid(&Path::new("addressType"), text(new, "/addressType"), "field is immutable");
@@ -91,7 +91,7 @@ fn check_name(text: &str, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// `list` is where the addresses are: upstream tells of a wrong family there, of all else at the address.
+/// As upstream, reports a wrong IP family at `list` and all other errors at the address itself.
 fn check_address(text: &str, kind: &str, list: &Path<'_>, index: usize, errors: &mut Errors) {
     let path = list.index(index);
     match address::ip(text) {

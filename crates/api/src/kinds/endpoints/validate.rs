@@ -1,4 +1,4 @@
-//! Checks of Endpoints.
+//! Validation of Endpoints.
 
 use serde_json::Value;
 

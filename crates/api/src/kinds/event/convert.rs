@@ -1,8 +1,8 @@
-//! The two forms of an Event differ in names only: the older one has them all.
+//! Conversion between the two Event versions, which differ only in field names.
 
 use serde_json::Value;
 
-/// Fields: (core v1, events.k8s.io/v1). Those of the same name in both are not listed.
+/// Field names in core v1 and in events.k8s.io/v1, where they differ.
 const RENAMED: &[(&str, &str)] = &[
     ("count", "deprecatedCount"),
     ("firstTimestamp", "deprecatedFirstTimestamp"),
@@ -13,12 +13,12 @@ const RENAMED: &[(&str, &str)] = &[
     ("reportingComponent", "reportingController"),
 ];
 
-/// Makes a core v1 Event of one of events.k8s.io/v1.
+/// Converts an events.k8s.io/v1 Event to core v1.
 pub(super) fn to_core(event: &mut Value) {
     rename(event, RENAMED.iter().map(|(core, new)| (*new, *core)));
 }
 
-/// Makes an events.k8s.io/v1 Event of a core one.
+/// Converts a core v1 Event to events.k8s.io/v1.
 pub(super) fn from_core(event: &mut Value) {
     rename(event, RENAMED.iter().copied());
 }

@@ -1,4 +1,4 @@
-//! Columns of Events: the same for both versions, read from either form.
+//! Table columns of Events, shared by both versions.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -9,7 +9,7 @@ use crate::kinds::{
     read::text,
 };
 
-/// Where the two versions keep what the columns show.
+/// JSON pointers to the fields whose names differ between the versions.
 struct Names {
     first: &'static str,
     last: &'static str,
@@ -43,15 +43,15 @@ const EVENTS: Names = Names {
 macro_rules! columns {
     ($names:expr) => {
         &[
-            Column::text("Last Seen", "When it was last seen.", 0, |event, now| $names.last_seen(event, now).into()),
+            Column::text("Last Seen", "Time since the event last occurred.", 0, |event, now| $names.last_seen(event, now).into()),
             Column::text("Type", "Normal or Warning.", 0, |event, _| text(event, "/type").into()),
-            Column::text("Reason", "Why, in one word.", 0, |event, _| text(event, "/reason").into()),
-            Column::text("Object", "What it is about.", 0, |event, _| $names.target(event).into()),
-            Column::text("Subobject", "Which part of it.", 1, |event, _| $names.sub_object(event).into()),
-            Column::text("Source", "Who says so.", 1, |event, _| $names.source(event).into()),
-            Column::text("Message", "What happened.", 0, |event, _| text(event, $names.message).trim().into()),
-            Column::text("First Seen", "When it was first seen.", 1, |event, now| $names.first_seen(event, now).into()),
-            Column::text("Count", "How often it was seen.", 1, |event, _| $names.count(event).into()),
+            Column::text("Reason", "A short, machine-readable reason.", 0, |event, _| text(event, "/reason").into()),
+            Column::text("Object", "The object that the event is about.", 0, |event, _| $names.target(event).into()),
+            Column::text("Subobject", "The part of the object that the event is about.", 1, |event, _| $names.sub_object(event).into()),
+            Column::text("Source", "The component that reported the event.", 1, |event, _| $names.source(event).into()),
+            Column::text("Message", "A description of the event.", 0, |event, _| text(event, $names.message).trim().into()),
+            Column::text("First Seen", "Time since the event first occurred.", 1, |event, now| $names.first_seen(event, now).into()),
+            Column::text("Count", "The number of times the event has occurred.", 1, |event, _| $names.count(event).into()),
             Column { priority: 1, ..NAME },
         ]
     };

@@ -1,4 +1,4 @@
-//! Rules of Events: lenient for old ones, strict for those that have an `eventTime`.
+//! Validation of Events: lenient for legacy Events, strict for those with an `eventTime`.
 
 use serde_json::Value;
 
@@ -8,10 +8,10 @@ use crate::{
     meta, names,
 };
 
-/// Bytes of `reason`, `action` and `reportingInstance`.
+/// Maximum length of `reason`, `action` and `reportingInstance`.
 const WORD_MAX: usize = 128;
 
-/// Bytes of the message of a new-style event.
+/// Maximum length of the message of an Event with an `eventTime`.
 const NOTE_MAX: usize = 1024;
 
 const OBJECT: Path<'static> = Path::new("involvedObject");

@@ -1,15 +1,16 @@
-//! The schemas and priority levels of every cluster, a row each. Main functions: [`schemas`], [`levels`]. Spec:
-//! <https://kubernetes.io/docs/concepts/cluster-administration/flow-control/#defaults>.
+//! The default FlowSchemas and priority levels.
+//!
+//! See <https://kubernetes.io/docs/concepts/cluster-administration/flow-control/#defaults>.
 
 use serde_json::{Value, json};
 
-/// The priority level that nothing limits, and the schema that leads to it.
+/// The name of the unlimited priority level and of its FlowSchema.
 pub const EXEMPT: &str = "exempt";
 
-/// The last resort of both kinds.
+/// The name of the fallback priority level and of its FlowSchema.
 pub const CATCH_ALL: &str = "catch-all";
 
-/// Who is meant.
+/// The subjects that a rule matches.
 enum Who {
     Groups(&'static [&'static str]),
     Users(&'static [&'static str]),
@@ -17,17 +18,17 @@ enum Who {
     System(&'static [&'static str]),
 }
 
-/// What is meant.
+/// The requests that a rule matches.
 enum What {
-    /// Everything.
+    /// All requests.
     All,
-    /// All resources, and no other path.
+    /// GET requests for these non-resource URLs.
     Paths(&'static [&'static str]),
-    /// Verbs on resources of a group; whether beyond namespaces.
+    /// Verbs, API group, resources, and whether cluster-scoped requests match.
     Some(&'static [&'static str], &'static str, &'static [&'static str], bool),
 }
 
-/// A schema: name, priority level, precedence, what makes a flow, who and what.
+/// A FlowSchema: name, priority level, precedence, distinguisher method, subjects and rules.
 struct Schema(&'static str, &'static str, i64, &'static str, &'static [Who], &'static [What]);
 
 const EVERYBODY: Who = Who::Groups(&["system:unauthenticated", "system:authenticated"]);
@@ -86,7 +87,8 @@ const SCHEMAS: &[Schema] = &[
     Schema(CATCH_ALL, CATCH_ALL, 10_000, "ByUser", &[EVERYBODY], &[What::All]),
 ];
 
-/// A limited level: name, shares, percentage that it lends, queues and hand size (0: refused at once).
+/// Limited priority levels: name, shares, lendable percent, queues and hand size. With 0 queues, excess requests are
+/// rejected.
 const LEVELS: &[(&str, i64, i64, i64, i64)] = &[
     (CATCH_ALL, 5, 0, 0, 0),
     ("system", 30, 33, 64, 6),
@@ -97,24 +99,24 @@ const LEVELS: &[(&str, i64, i64, i64, i64)] = &[
     ("global-default", 20, 50, 128, 6),
 ];
 
-/// Requests that may wait in a queue.
+/// The `queueLengthLimit` of the default levels.
 const QUEUE_LENGTH: i64 = 50;
 
-/// On what is kept as it was made.
+/// The annotation that marks an object whose spec is reset to the default automatically.
 pub const AUTO_UPDATE: &str = "apf.kubernetes.io/autoupdate-spec";
 
-/// Whether an object of this name must be there, and as it is.
+/// Returns whether an object of this name must exist with its default spec.
 #[must_use]
 pub fn is_mandatory(name: &str) -> bool {
     [EXEMPT, CATCH_ALL].contains(&name)
 }
 
-/// All schemas.
+/// Returns the default FlowSchemas.
 pub fn schemas() -> impl Iterator<Item = Value> {
     SCHEMAS.iter().map(Schema::object)
 }
 
-/// All priority levels.
+/// Returns the default priority levels.
 pub fn levels() -> impl Iterator<Item = Value> {
     let exempt = json!({ "type": "Exempt", "exempt": { "nominalConcurrencyShares": 0, "lendablePercent": 0 } });
     let limited = LEVELS.iter().map(|(name, shares, lends, queues, hand)| {
@@ -129,12 +131,12 @@ pub fn levels() -> impl Iterator<Item = Value> {
     std::iter::once(object(EXEMPT, exempt)).chain(limited)
 }
 
-/// The schema of this name.
+/// Returns the default FlowSchema of this name.
 pub(super) fn schema(name: &str) -> Option<Value> {
     schemas().find(|one| one["metadata"]["name"] == name)
 }
 
-/// The level of this name.
+/// Returns the default priority level of this name.
 pub(super) fn level(name: &str) -> Option<Value> {
     levels().find(|one| one["metadata"]["name"] == name)
 }

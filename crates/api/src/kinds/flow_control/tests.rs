@@ -1,4 +1,4 @@
-//! What every cluster has is sound, and what must stay cannot be changed.
+//! Tests that the default objects are valid and that mandatory ones cannot be changed.
 
 use super::*;
 
@@ -10,7 +10,7 @@ fn told(kind: &Kind, mut object: Value) -> Vec<String> {
 }
 
 #[test]
-fn what_every_cluster_has_is_sound() {
+fn default_objects_are_valid() {
     for schema in defaults::schemas() {
         assert!(told(&FLOW_SCHEMA, schema.clone()).is_empty(), "{schema}");
         assert!(defaults::level(level(&schema)).is_some(), "{schema}");
@@ -21,7 +21,7 @@ fn what_every_cluster_has_is_sound() {
 }
 
 #[test]
-fn the_last_resort_stays_as_it_is() {
+fn catch_all_is_immutable() {
     let mut schema = defaults::schema(defaults::CATCH_ALL).expect("there");
     schema["spec"]["matchingPrecedence"] = 9999.into();
     assert_eq!(told(&FLOW_SCHEMA, schema), ["spec"]);

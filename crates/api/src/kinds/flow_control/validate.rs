@@ -1,4 +1,4 @@
-//! What schemas and priority levels may say. Main functions: [`schema`], [`level`]; paths and words are upstream's.
+//! Validation of FlowSchemas and priority levels, with upstream's field paths and messages.
 
 use serde_json::Value;
 
@@ -20,12 +20,12 @@ const PRECEDENCE_MAX: i64 = 10_000;
 
 const QUEUES_MAX: i64 = 10_000_000;
 
-/// Bits of the hash that deals a flow its queues.
+/// The number of hash bits available for shuffle sharding.
 const HASH_BITS: f64 = 60.0;
 
 const VERBS: &[&str] = &["create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch"];
 
-/// Checks a schema by itself.
+/// Validates a FlowSchema.
 pub(super) fn schema(schema: &Value, errors: &mut Errors) {
     let (precedence, path) = (count(schema, "/spec/matchingPrecedence"), SPEC.child("matchingPrecedence"));
     if precedence <= 0 {
@@ -110,7 +110,7 @@ fn verbs(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// A list that says something; all of it is said alone.
+/// Checks that a list is not empty and that `*` is not combined with other values.
 fn listed(rule: &Value, field: &str, missing: &str, others: &str, path: &Path<'_>, errors: &mut Errors) {
     let all = rule.get(field).and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
     let path = path.child(field);
@@ -138,7 +138,7 @@ fn resource(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// Checks a priority level by itself.
+/// Validates a priority level.
 pub(super) fn level(level: &Value, errors: &mut Errors) {
     let sort = text(level, "/spec/type");
     if (meta::name(level) == EXEMPT) != (sort == "Exempt") {
@@ -211,8 +211,8 @@ fn queues(queuing: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// Bits that it takes to tell all hands apart.
+/// Returns the entropy bits needed to deal a hand of queues.
 fn bits(queues: i64, hand: i64) -> f64 {
-    // More cards than this need more bits than there are, whatever the deck.
+    // The cap only bounds the loop: a hand of 64 already needs too many bits.
     (queues - hand.min(64) + 1..=queues).map(|left| (left.max(1) as f64).log2()).sum::<f64>().ceil()
 }

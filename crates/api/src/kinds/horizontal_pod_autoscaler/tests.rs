@@ -1,4 +1,4 @@
-//! Defaults, checks, the view of version 1, and what kubectl prints.
+//! Tests of autoscaler defaults, validation, version conversion and Table cells.
 
 use super::*;
 
@@ -13,7 +13,7 @@ fn target(name: &str) -> Value {
 }
 
 #[test]
-fn an_autoscaler_without_metrics_goes_by_the_cpu() {
+fn defaults_to_cpu_utilization() {
     let one = made(json!({ "maxReplicas": 3, "scaleTargetRef": target("web"), "behavior": { "scaleDown": {} } }));
     assert_eq!(one["spec"]["minReplicas"], 1);
     assert_eq!(targets(&one), "cpu: <unknown>/80%");
@@ -22,7 +22,7 @@ fn an_autoscaler_without_metrics_goes_by_the_cpu() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() {
+fn rejects_invalid_specs() {
     let check = |spec: Value, expect: &[&str]| {
         let mut errors = Errors::new();
         validate::whole(&made(spec), &mut errors);
@@ -46,7 +46,7 @@ fn what_makes_no_sense_is_refused() {
 }
 
 #[test]
-fn version_1_is_a_view_that_loses_nothing() {
+fn v1_conversion_is_lossless() {
     let pods = json!({ "type": "Pods", "pods": { "metric": { "name": "rps" }, "target": { "type": "AverageValue", "averageValue": "5" } } });
     let spec =
         json!({ "maxReplicas": 3, "scaleTargetRef": target("web"), "metrics": [usage(50), pods], "behavior": {} });
@@ -61,7 +61,7 @@ fn version_1_is_a_view_that_loses_nothing() {
 }
 
 #[test]
-fn version_1_has_the_defaults_and_checks_of_version_2() {
+fn v1_has_defaults_and_validation_of_v2() {
     let kind = &HORIZONTAL_POD_AUTOSCALER_V1;
     let mut one = json!({ "metadata": { "name": "a" }, "spec": { "maxReplicas": 3, "scaleTargetRef": target("web") } });
     kind.default(&mut one);
@@ -77,7 +77,7 @@ fn version_1_has_the_defaults_and_checks_of_version_2() {
 }
 
 #[test]
-fn the_last_beta_is_version_2_by_another_name() {
+fn v2beta2_is_an_alias_of_v2() {
     let kind = &HORIZONTAL_POD_AUTOSCALER_V2BETA2;
     let mut one = json!({ "metadata": { "name": "a" }, "spec": { "maxReplicas": 3, "scaleTargetRef": target("web") } });
     kind.default(&mut one);

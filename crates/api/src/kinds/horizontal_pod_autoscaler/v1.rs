@@ -1,5 +1,7 @@
-//! Version 1 of an autoscaler: it knows one metric, how busy CPUs are. What else the stored one says travels in annotations, as it does
-//! upstream, though in the stored form. Main functions: [`to_storage`], [`from_storage`].
+//! Conversion between autoscaling/v1 and v2.
+//!
+//! v1 has only one metric, CPU utilization. As upstream, the other fields are carried in annotations, but here in their
+//! v2 form.
 
 use serde_json::{Value, json};
 
@@ -12,7 +14,7 @@ use super::{
 };
 use crate::meta;
 
-/// Fields that version 1 lacks, and the annotations that carry them.
+/// Fields that v1 lacks, and the annotations that carry them.
 const CARRIED: &[(&str, &str, &str)] = &[
     ("spec", "metrics", "autoscaling.alpha.kubernetes.io/metrics"),
     ("spec", "behavior", "autoscaling.alpha.kubernetes.io/behavior"),
@@ -20,14 +22,14 @@ const CARRIED: &[(&str, &str, &str)] = &[
     ("status", "conditions", "autoscaling.alpha.kubernetes.io/conditions"),
 ];
 
-/// Whether a metric is the one that version 1 has a field for.
+/// Returns whether a metric is CPU utilization, which v1 has a field for.
 fn is_usage(metric: &Value) -> bool {
     text(metric, "/resource/name") == "cpu"
         && (metric.pointer("/resource/target/averageUtilization").is_some()
             || metric.pointer("/resource/current/averageUtilization").is_some())
 }
 
-/// Makes version 2 of version 1.
+/// Converts v1 to v2.
 pub(super) fn to_storage(one: &mut Value) {
     for (part, field, annotation) in CARRIED {
         let carried = meta::annotation(one, annotation).and_then(|text| serde_json::from_str::<Value>(text).ok());
@@ -58,7 +60,7 @@ pub(super) fn to_storage(one: &mut Value) {
     }
 }
 
-/// Makes version 1 of version 2.
+/// Converts v2 to v1.
 pub(super) fn from_storage(one: &mut Value) {
     for (part, list, field, percent) in [
         ("spec", "metrics", "targetCPUUtilizationPercentage", "/resource/target/averageUtilization"),
@@ -83,14 +85,14 @@ pub(super) fn from_storage(one: &mut Value) {
     }
 }
 
-/// Has done to version 1 what is done to version 2.
+/// Runs a v2 hook on a v1 object by converting it there and back.
 pub(super) fn through(one: &mut Value, act: impl FnOnce(&mut Value)) {
     to_storage(one);
     act(one);
     from_storage(one);
 }
 
-/// What its row says of its one metric.
+/// Formats the Targets cell.
 pub(super) fn targets(one: &Value) -> String {
     let percent = |pointer: &str, none: &str| {
         one.pointer(pointer).map_or_else(|| none.to_owned(), |is| format!("{}%", plain(is)))

@@ -1,4 +1,4 @@
-//! What an autoscaler may say. Main function: [`whole`]; paths and words are upstream's.
+//! Validation of HorizontalPodAutoscalers, with upstream's field paths and messages.
 
 use serde_json::Value;
 
@@ -17,13 +17,13 @@ use crate::{
 
 const SPEC: Path<'static> = Path::new("spec");
 
-/// Longest time that a policy looks back, in seconds.
+/// Maximum `periodSeconds` of a scaling policy.
 const PERIOD_MAX: i64 = 1800;
 
-/// Longest time that earlier recommendations count, in seconds.
+/// Maximum `stabilizationWindowSeconds`.
 const WINDOW_MAX: i64 = 3600;
 
-/// Checks an autoscaler by itself.
+/// Validates an autoscaler.
 pub(super) fn whole(one: &Value, errors: &mut Errors) {
     let number = |field: &str| one["spec"].get(field).and_then(Value::as_i64);
     let (least, most) = (number("minReplicas"), number("maxReplicas").unwrap_or_default());
@@ -42,7 +42,7 @@ pub(super) fn whole(one: &Value, errors: &mut Errors) {
     let target = &one["spec"]["scaleTargetRef"];
     let path = SPEC.child("scaleTargetRef");
     reference(target, &path, errors);
-    // Of the kinds in the core group only this one has a scale.
+    // ReplicationController is the only scalable kind in the core group.
     if text(target, "/kind") != "ReplicationController" && !text(target, "/apiVersion").contains('/') {
         let why = "apiVersion must specify API group";
         errors.invalid(&path.child("apiVersion"), text(target, "/apiVersion"), why);
@@ -71,7 +71,7 @@ fn reference(target: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// A name that fits in a path.
+/// Checks that a name is a valid path segment.
 fn name(of: &Value, field: &str, missing: &str, path: &Path<'_>, errors: &mut Errors) {
     let path = path.child(field);
     match of.get(field).and_then(Value::as_str).unwrap_or_default() {
@@ -87,7 +87,7 @@ fn metric(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
     let expected = SOURCES.iter().find(|(_, known)| *known == sort).map(|(field, _)| *field);
     let given: Vec<&str> = SOURCES.iter().map(|(field, _)| *field).filter(|field| spec.get(*field).is_some()).collect();
-    // Of several only the first is looked at: which one was meant, the writer has to say.
+    // If several sources are set, validate only the first. Setting several is an error of its own.
     if let Some(first) = given.first() {
         source(first, &spec[*first], &path.child(first), errors);
     }

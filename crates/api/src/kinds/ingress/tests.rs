@@ -1,4 +1,4 @@
-//! Ingresses as tables of wants.
+//! Table tests of Ingress validation and columns.
 
 use serde_json::json;
 
@@ -18,7 +18,7 @@ fn path(kind: &str, path: &str) -> Value {
 }
 
 #[test]
-fn something_must_be_led_somewhere() {
+fn requires_rules_or_default_backend() {
     check(json!({}), &["spec: Invalid value: null: either `defaultBackend` or `rules` must be specified"]);
     check(json!({ "defaultBackend": { "service": { "name": "web", "port": { "name": "http" } } } }), &[]);
     check(
@@ -41,7 +41,7 @@ fn something_must_be_led_somewhere() {
 }
 
 #[test]
-fn paths_are_what_they_seem() {
+fn validates_paths() {
     const AT: &str = "spec.rules[0].http.paths[0]";
     check(path("Prefix", "/a/b"), &[]);
     check(path("ImplementationSpecific", ""), &[]);
@@ -57,7 +57,7 @@ fn paths_are_what_they_seem() {
 }
 
 #[test]
-fn hosts_are_names() {
+fn validates_hosts() {
     let host = |name: &str| {
         let mut spec = path("Prefix", "/");
         spec["rules"][0]["host"] = name.into();
@@ -80,7 +80,7 @@ fn hosts_are_names() {
 }
 
 #[test]
-fn columns_are_short() {
+fn truncates_columns() {
     let rules: Vec<Value> = ["a", "b", "c", "d", "e"].iter().map(|host| json!({ "host": host })).collect();
     assert_eq!(hosts(&json!({ "spec": { "rules": rules } })), "a,b,c + 2 more...");
     assert_eq!(hosts(&json!({ "spec": { "rules": [{ "host": "a" }] } })), "a");

@@ -1,4 +1,4 @@
-//! Checks of an Ingress; the words are upstream's. Main function: [`ingress`].
+//! Validation of Ingresses, with upstream's messages.
 
 use std::net::IpAddr;
 
@@ -21,14 +21,14 @@ const SPEC: Path<'static> = Path::new("spec");
 const PATH_TYPES: &[&str] = &["Exact", "ImplementationSpecific", "Prefix"];
 const ABSOLUTE: &str = "must be an absolute path";
 
-/// What a path of type `Exact` or `Prefix` must not hold, as it would not be what it seems.
+/// Sequences forbidden in `Exact` and `Prefix` paths, because they make the path ambiguous.
 const NOT_WITHIN: &[&str] = &["//", "/./", "/../", "%2f", "%2F"];
 const NOT_AT_THE_END: &[&str] = &["/..", "/."];
 
-/// Checks an Ingress by itself.
+/// Validates an Ingress.
 pub(super) fn ingress(ingress: &Value, errors: &mut Errors) {
     let class = ingress.pointer("/spec/ingressClassName").and_then(Value::as_str);
-    // Upstream says so of new ones only: an old object has to stay changeable.
+    // As upstream, this applies only on create, so that existing objects can still be updated.
     if let (Some(old), Some(_), true) =
         (meta::annotation(ingress, CLASS_ANNOTATION), class, text(ingress, "/metadata/resourceVersion").is_empty())
     {
@@ -143,7 +143,7 @@ fn check_tls(tls: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// `(part, new, old)`: checks what came through the status.
+/// Validates an update of the status subresource.
 pub(super) fn status(_: &str, new: &Value, _: &Value, errors: &mut Errors) {
     let path = Path::new("status");
     let path = path.child("loadBalancer");

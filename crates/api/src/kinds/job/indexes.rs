@@ -1,16 +1,18 @@
-//! Completion indexes as statuses and policies write them: `1,3-5,7`. Main type: [`Indexes`].
-//! Spec: `completedIndexes` of <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/job-v1/#JobStatus>.
+//! Sets of completion indexes in the text form `1,3-5,7`.
+//!
+//! See `completedIndexes` in
+//! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/job-v1/#JobStatus>.
 
 use std::fmt;
 
 use crate::gotext::quote;
 
-/// Indexes of a Job, as ranges in order that neither touch nor overlap.
+/// A set of completion indexes, stored as sorted ranges that neither touch nor overlap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Indexes(Vec<(i64, i64)>);
 
 impl Indexes {
-    /// What can be read of a text, below a number of completions: parts that are damaged are left out.
+    /// Parses leniently, skipping malformed parts and indexes at or above `completions`.
     #[must_use]
     pub fn read(text: &str, completions: i64) -> Self {
         let range = |part: &str| {
@@ -21,45 +23,45 @@ impl Indexes {
         ranges.map(|(first, last)| (first, last.min(completions - 1))).collect()
     }
 
-    /// Whether it is one of them.
+    /// Returns whether the set contains an index.
     #[must_use]
     pub fn has(&self, index: i64) -> bool {
         let at = self.0.partition_point(|(_, last)| *last < index);
         self.0.get(at).is_some_and(|(first, _)| *first <= index)
     }
 
-    /// How many.
+    /// Returns the number of indexes.
     #[must_use]
     pub fn total(&self) -> i64 {
         self.0.iter().map(|(first, last)| last - first + 1).sum()
     }
 
-    /// Whether there is none.
+    /// Returns whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// These and others.
+    /// Returns the set with more indexes added.
     #[must_use]
     pub fn with(&self, others: impl IntoIterator<Item = i64>) -> Self {
         self.ranges().chain(others.into_iter().map(|one| (one, one))).collect()
     }
 
-    /// These and those.
+    /// Returns the union of two sets.
     #[must_use]
     pub fn and(&self, others: &Self) -> Self {
         self.ranges().chain(others.ranges()).collect()
     }
 
-    /// How many of them are among others.
+    /// Returns the number of indexes that are in both sets.
     #[must_use]
     pub fn common(&self, others: &Self) -> i64 {
         let overlap = |one: (i64, i64)| others.ranges().map(move |other| one.1.min(other.1) - one.0.max(other.0) + 1);
         self.ranges().flat_map(overlap).filter(|count| *count > 0).sum()
     }
 
-    /// The first of those from 0 to below a number that are not among them.
+    /// Returns the indexes in `0..completions` that are not in the set, in ascending order.
     pub fn missing(&self, completions: i64) -> impl Iterator<Item = i64> {
         let starts = std::iter::once(0).chain(self.ranges().map(|(_, last)| last + 1));
         let ends = self.ranges().map(|(first, _)| first).chain(std::iter::once(completions));
@@ -100,10 +102,10 @@ impl fmt::Display for Indexes {
     }
 }
 
-/// Reads indexes strictly; how many there are.
+/// Validates an index list strictly and returns the number of indexes.
 ///
 /// # Errors
-/// What is wrong, in upstream's words.
+/// Fails with upstream's message if the list is invalid.
 pub(super) fn check(text: &str, completions: i64) -> Result<i64, String> {
     let (mut before, mut total) = (None, 0);
     if text.is_empty() {
@@ -120,7 +122,7 @@ pub(super) fn check(text: &str, completions: i64) -> Result<i64, String> {
     Ok(total)
 }
 
-/// The first index that is in both; parts that are damaged are told elsewhere.
+/// Returns the first index that is in both lists. Malformed parts are skipped; [`check`] reports them.
 pub(super) fn overlap(completed: &str, failed: &str, completions: i64) -> Option<i64> {
     let read =
         |text: &str| -> Vec<(i64, i64)> { text.split(',').filter_map(|part| range(part, completions).ok()).collect() };
@@ -159,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn indexes_are_read_and_written_as_ranges() {
+    fn parses_and_formats_ranges() {
         let check = |text: &str, completions, expect: &str, total| {
             let read = Indexes::read(text, completions);
             assert_eq!((read.to_string().as_str(), read.total()), (expect, total), "{text}");
@@ -174,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_of_indexes_are_compared() {
+    fn compares_sets() {
         let some = Indexes::read("1,3-5", 9);
         assert_eq!([0, 1, 2, 3, 5, 6].map(|one| some.has(one)), [false, true, false, true, true, false]);
         assert_eq!(some.with([0, 2]).to_string(), "0-5");
@@ -186,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_indexes_are_checked() {
+    fn validates_untrusted_indexes() {
         let tell = |text: &str, expect: Result<i64, &str>| {
             assert_eq!(check(text, 10), expect.map_err(str::to_owned), "{text}");
         };

@@ -1,5 +1,6 @@
-//! What a Job says of pods that fail, and of when enough have succeeded: checks. Main functions: [`failure`], [`success`].
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/job/#pod-failure-policy>,
+//! Validation of a Job's pod failure policy and success policy.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/controllers/job/#pod-failure-policy> and
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/job/#success-policy>.
 
 use std::collections::HashSet;
@@ -14,16 +15,16 @@ use super::super::{
 use super::indexes;
 use crate::field::{Errors, Kind, Path};
 
-/// Most rules of either policy.
+/// Maximum number of rules in either policy.
 const RULES: usize = 20;
 
-/// Most exit codes of a rule.
+/// Maximum number of exit codes in a rule.
 const CODES: usize = 255;
 
-/// Most conditions of a rule.
+/// Maximum number of pod conditions in a rule.
 const CONDITIONS: usize = 20;
 
-/// Most bytes of the indexes of a rule.
+/// Maximum length of `succeededIndexes`.
 const INDEXES_BYTES: usize = 64 * 1024;
 
 const ACTIONS: &[&str] = &["Count", "FailIndex", "FailJob", "Ignore"];
@@ -32,7 +33,7 @@ const OPERATORS: &[&str] = &["In", "NotIn"];
 
 const STATUSES: &[&str] = &["False", "True", "Unknown"];
 
-/// `podFailurePolicy`.
+/// Validates `podFailurePolicy`.
 pub(super) fn failure(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let Some(policy) = spec.get("podFailurePolicy").filter(|policy| policy.is_object()) else { return };
     let (rules, path) = (items(policy, "/rules"), path.child("rules"));
@@ -66,7 +67,7 @@ fn failure_rule(spec: &Value, rule: &Value, path: &Path<'_>, errors: &mut Errors
     errors.push(Kind::Invalid, path, None, why);
 }
 
-/// A word that has to be there, and to be one of these.
+/// Checks that a required value is one of `allowed`.
 fn one_of(word: &str, allowed: &[&str], path: &Path<'_>, errors: &mut Errors) {
     let quoted = || allowed.iter().map(|one| format!("{one:?}")).collect::<Vec<_>>().join(" ");
     match word {
@@ -118,7 +119,7 @@ fn exit_codes(spec: &Value, wanted: &Value, path: &Path<'_>, errors: &mut Errors
     }
 }
 
-/// `successPolicy`.
+/// Validates `successPolicy`.
 pub(super) fn success(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let Some(policy) = spec.get("successPolicy").filter(|policy| policy.is_object()) else { return };
     if text(spec, "/completionMode") != "Indexed" {
@@ -161,7 +162,7 @@ fn success_rule(rule: &Value, completions: i64, path: &Path<'_>, errors: &mut Er
     }
 }
 
-/// How many they are; none where they cannot be read.
+/// Validates `succeededIndexes` and returns their number, or 0 if they are invalid.
 fn succeeded_indexes(text: &str, completions: i64, path: &Path<'_>, errors: &mut Errors) -> i64 {
     if text.len() > INDEXES_BYTES {
         errors.too_long(path, INDEXES_BYTES);

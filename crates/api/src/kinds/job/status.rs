@@ -1,5 +1,7 @@
-//! What a Job's status may become, whoever writes it: any controller may look after a Job. Main function: [`check`].
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/job/#delegation-of-managing-a-job-object-to-external-controller>.
+//! Validation of Job status updates, which external controllers may also write.
+//!
+//! See
+//! <https://kubernetes.io/docs/concepts/workloads/controllers/job/#delegation-of-managing-a-job-object-to-external-controller>.
 
 use std::collections::HashSet;
 
@@ -17,14 +19,14 @@ use crate::{
 
 const COUNTS: &[&str] = &["active", "succeeded", "failed", "ready", "terminating"];
 
-/// A change of the status. Most is looked at only where it changes, so that a spec that has changed since stands in the
-/// way of nothing.
+/// A status update. Most checks run only on fields that change, so that a later spec change does not block status
+/// updates.
 struct Change<'a> {
     new: &'a Value,
     old: &'a Value,
 }
 
-/// `(new, old)`.
+/// Validates a status update.
 pub(super) fn check(new: &Value, old: &Value, errors: &mut Errors) {
     COUNTS.iter().for_each(|count| not_negative(new, &STATUS, count, errors));
     uncounted(new, errors);
@@ -37,7 +39,7 @@ pub(super) fn check(new: &Value, old: &Value, errors: &mut Errors) {
     change.keeps(errors);
 }
 
-/// Each pod is there once.
+/// Checks that the UIDs in `uncountedTerminatedPods` are non-empty and unique.
 fn uncounted(job: &Value, errors: &mut Errors) {
     let path = STATUS.child("uncountedTerminatedPods");
     let mut seen = HashSet::new();
@@ -66,7 +68,7 @@ impl Change<'_> {
         self.value(field) != self.old.pointer(&format!("/status/{field}")).cloned().unwrap_or_default()
     }
 
-    /// Whether a condition holds now and did not, or the other way round.
+    /// Returns whether a condition became true or stopped being true.
     fn turns(&self, condition: &str) -> bool {
         is(self.new, condition) != is(self.old, condition)
     }
@@ -165,7 +167,7 @@ impl Change<'_> {
         }
     }
 
-    /// What was said once stays said.
+    /// Checks that terminal conditions, counters and timestamps are not reverted.
     fn keeps(&self, errors: &mut Errors) {
         let lost = |condition| is(self.old, condition) && !is(self.new, condition);
         for condition in ["Failed", "Complete", "FailureTarget"].into_iter().filter(|one| lost(one)) {

@@ -1,4 +1,4 @@
-//! Jobs on their way in: defaults, the selector made for them, checks, what may change, cells; statuses apart.
+//! Tests of Job defaults, generated selectors, validation, updates and Table cells.
 
 use serde_json::{Map, Value, json};
 
@@ -8,7 +8,7 @@ mod status;
 
 const AT: &str = "2026-01-01T00:00:00Z";
 
-/// A sound spec with these fields instead; null takes one away.
+/// Builds a valid Job and applies a merge patch to its spec.
 fn object(change: &Value) -> Value {
     let pods = json!({ "restartPolicy": "Never", "containers": [{ "name": "c", "image": "a:1" }] });
     let mut spec = json!({ "template": { "spec": pods } });
@@ -17,7 +17,7 @@ fn object(change: &Value) -> Value {
 }
 
 fn merge(into: &mut Value, change: &Value) {
-    crate::patch::merge(into, change.to_string().as_bytes()).expect("a sound change");
+    crate::patch::merge(into, change.to_string().as_bytes()).expect("a valid patch");
 }
 
 fn created(change: &Value) -> Value {
@@ -48,7 +48,7 @@ fn indexed(change: &Value) -> Value {
 }
 
 #[test]
-fn what_is_left_open_is_filled_in() {
+fn applies_defaults() {
     let spec = created(&json!({}))["spec"].clone();
     let fields: Map<String, Value> =
         spec.as_object().unwrap().clone().into_iter().filter(|(name, _)| name != "template").collect();
@@ -59,7 +59,7 @@ fn what_is_left_open_is_filled_in() {
     });
     assert_eq!(Value::from(fields), expect);
     let field = |change: Value, field: &str| created(&change)["spec"].get(field).cloned().unwrap_or_default();
-    assert_eq!(field(json!({ "parallelism": 3 }), "completions"), Value::Null, "a queue of work");
+    assert_eq!(field(json!({ "parallelism": 3 }), "completions"), Value::Null, "a work queue has no completions");
     assert_eq!(field(json!({ "completions": 3 }), "parallelism"), 1);
     assert_eq!(field(indexed(&json!({ "backoffLimitPerIndex": 1 })), "backoffLimit"), i32::MAX);
     let rule = json!({ "action": "Ignore", "onPodConditions": [{ "type": "DisruptionTarget" }] });
@@ -69,7 +69,7 @@ fn what_is_left_open_is_filled_in() {
 }
 
 #[test]
-fn a_selector_is_made_unless_one_is_given() {
+fn generates_selector_unless_manual() {
     let job = created(&json!({}));
     let labels = json!({ "controller-uid": "u", CONTROLLER_UID: "u", "job-name": "pi", JOB_NAME: "pi" });
     assert_eq!((&job["spec"]["template"]["metadata"]["labels"], &job["metadata"]["labels"]), (&labels, &labels));
@@ -105,7 +105,7 @@ fn a_selector_is_made_unless_one_is_given() {
 }
 
 #[test]
-fn numbers_and_modes_are_sound() {
+fn validates_counts_and_modes() {
     let negative = |field: &str| format!("spec.{field}: Invalid value: -1: must be greater than or equal to 0");
     for field in ["parallelism", "completions", "activeDeadlineSeconds", "backoffLimit", "ttlSecondsAfterFinished"] {
         check(json!({ field: -1 }), &[&negative(field)]);
@@ -163,7 +163,7 @@ fn numbers_and_modes_are_sound() {
 }
 
 #[test]
-fn policies_of_failure_are_sound() {
+fn validates_pod_failure_policy() {
     let rules = |rule: Value| json!({ "podFailurePolicy": { "rules": [rule] } });
     let codes = |operator: &str, values: &[i32]| {
         rules(json!({ "action": "FailJob", "onExitCodes": { "operator": operator, "values": values } }))
@@ -209,7 +209,7 @@ fn policies_of_failure_are_sound() {
 }
 
 #[test]
-fn policies_of_success_are_sound() {
+fn validates_success_policy() {
     let rules = |rule: Value| indexed(&json!({ "successPolicy": { "rules": [rule] } }));
     let at = "spec.successPolicy.rules[0]";
     check(rules(json!({ "succeededCount": 2, "succeededIndexes": "0-2" })), &[]);
@@ -241,7 +241,7 @@ fn policies_of_success_are_sound() {
     );
 }
 
-/// What is told of a change, once; `old` is the Job with these fields beside.
+/// Asserts which fields an update is rejected for. `old` is merged into the stored Job.
 fn updated(spec: Value, old: Value, change: Value, expect: &[&str]) {
     let mut before = created(&spec);
     merge(&mut before, &old);
@@ -255,7 +255,7 @@ fn updated(spec: Value, old: Value, change: Value, expect: &[&str]) {
 }
 
 #[test]
-fn a_job_changes_only_where_it_may() {
+fn rejects_changes_to_immutable_fields() {
     let spec = |change: Value| json!({ "spec": change });
     let none = || json!({});
     updated(
@@ -292,7 +292,7 @@ fn a_job_changes_only_where_it_may() {
 }
 
 #[test]
-fn cells_are_those_of_kubectl() {
+fn table_matches_kubectl() {
     let now: Timestamp = "2026-01-01T00:01:00Z".parse().unwrap();
     let check = |spec: Value, status: Value, expect: [&str; 3]| {
         let mut job = created(&spec);

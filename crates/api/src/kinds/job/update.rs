@@ -1,5 +1,6 @@
-//! What of a Job may change. Main function: [`check`]. Spec:
-//! <https://kubernetes.io/docs/concepts/workloads/controllers/job/#mutable-scheduling-directives>,
+//! Validation of Job updates.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/controllers/job/#mutable-scheduling-directives> and
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/job/#elastic-indexed-jobs>.
 
 use serde_json::{Map, Value};
@@ -11,15 +12,15 @@ use super::super::{
 use super::{is, is_indexed, validate};
 use crate::field::Errors;
 
-/// Fields that stay, in the order of their checks; the template is among them, in its own way.
+/// Immutable spec fields, in validation order. The template is checked separately.
 const STAYING: &[&str] = &["completionMode", "podFailurePolicy", "backoffLimitPerIndex", "managedBy", "successPolicy"];
 
-/// Fields of pods that say where they go, which may change while there are none.
+/// Scheduling directives of the pod template, which may change while the Job has no pods.
 const DIRECTIVES: &[&str] = &["nodeSelector", "tolerations", "schedulingGates"];
 
 const IMMUTABLE: &str = "field is immutable";
 
-/// `(new, old)`. The spec is checked once more, as upstream does, which tells its faults twice.
+/// Validates an update. As upstream, the spec is validated again, so its errors are reported twice.
 pub(super) fn check(new: &Value, old: &Value, errors: &mut Errors) {
     validate::whole_spec(new, errors);
     completions(new, old, errors);
@@ -39,7 +40,7 @@ fn stays(new: &Value, old: &Value, name: &str, errors: &mut Errors) {
     }
 }
 
-/// Those of an Indexed Job may change together with its parallelism.
+/// `completions` is immutable, except that an Indexed Job may change it together with `parallelism`.
 fn completions(new: &Value, old: &Value, errors: &mut Errors) {
     if !is_indexed(new) {
         return stays(new, old, "completions", errors);
@@ -50,7 +51,7 @@ fn completions(new: &Value, old: &Value, errors: &mut Errors) {
     }
 }
 
-/// The template stays, but for where pods go and what they need, while a suspended Job has none.
+/// The template is immutable, except for scheduling directives and resources while a suspended Job has no active pods.
 fn template(new: &Value, old: &Value, errors: &mut Errors) {
     let (now, mut before) = (field(new, "template"), field(old, "template"));
     let at_rest = text(old, "/status/startTime").is_empty() || is(old, "Suspended");
@@ -62,7 +63,7 @@ fn template(new: &Value, old: &Value, errors: &mut Errors) {
     }
 }
 
-/// Takes over what may change.
+/// Copies the mutable fields of the new template into the old one.
 fn let_change(before: &mut Value, now: &Value) {
     let part =
         |template: &Value, name: &str| template.get(name).and_then(Value::as_object).cloned().unwrap_or_default();
@@ -87,7 +88,7 @@ fn take(old: &mut Map<String, Value>, new: &Map<String, Value>, name: &str) {
     }
 }
 
-/// Of affinities, that to nodes.
+/// Copies the node affinity. Other affinities are immutable.
 fn affinity(old: &mut Map<String, Value>, new: &Map<String, Value>) {
     let of = |spec: &Map<String, Value>| spec.get("affinity").and_then(Value::as_object).cloned();
     let (given, wanted) = (of(old), of(new));

@@ -1,5 +1,6 @@
-//! What a Job may say. Main functions: [`job`] and [`spec`]. Spec:
-//! <https://kubernetes.io/docs/concepts/workloads/controllers/job/>.
+//! Validation of Jobs and Job specs.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/controllers/job/>.
 
 use serde_json::{Map, Value};
 
@@ -14,21 +15,21 @@ use crate::{
     meta, names, selector,
 };
 
-/// Most pods at once of an Indexed Job, and most indexes that may fail: its status lists them.
+/// Maximum `parallelism` and `maxFailedIndexes` of an Indexed Job, whose status must list the indexes.
 const MOST: i64 = 100_000;
 
-/// The same where there are more completions than [`MOST`] and indexes fail by themselves.
+/// The same limit if `completions` exceeds [`INDEXED_MAX`] and `backoffLimitPerIndex` is set.
 const MOST_OF_MANY: i64 = 10_000;
 
-/// Most bytes of `managedBy`.
+/// Maximum length of `managedBy`.
 const MANAGER_BYTES: usize = 63;
 
-/// What a path after a domain may have, as upstream tells it.
+/// The pattern for the path after a domain, as upstream's message prints it.
 const PATH_FORMAT: &str = r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+";
 
 const PATH_LETTERS: &str = "/-._~%!$&'()*+,;=:";
 
-/// Numbers that count something, in the order of their checks.
+/// Fields that must not be negative, in validation order.
 const COUNTS: &[&str] = &[
     "parallelism",
     "completions",
@@ -39,7 +40,7 @@ const COUNTS: &[&str] = &[
     "maxFailedIndexes",
 ];
 
-/// A whole Job.
+/// Validates a Job.
 pub(super) fn job(job: &Value, errors: &mut Errors) {
     generated(job, errors);
     whole_spec(job, errors);
@@ -51,7 +52,7 @@ pub(super) fn job(job: &Value, errors: &mut Errors) {
     }
 }
 
-/// The spec of a Job, its selector included.
+/// Validates a Job's spec, including its selector.
 pub(super) fn whole_spec(job: &Value, errors: &mut Errors) {
     let none = Value::Null;
     let body = job.get("spec").unwrap_or(&none);
@@ -67,7 +68,7 @@ pub(super) fn whole_spec(job: &Value, errors: &mut Errors) {
     }
 }
 
-/// The selector takes the pods.
+/// Checks that the selector matches the template's labels.
 fn agree(spec: &Value, wanted: &selector::Labels, errors: &mut Errors) {
     let template = spec.get("template").unwrap_or(&Value::Null);
     let labels: Vec<(&str, &str)> = meta::labels(template).collect();
@@ -79,7 +80,7 @@ fn agree(spec: &Value, wanted: &selector::Labels, errors: &mut Errors) {
     }
 }
 
-/// The selector and labels that are made for a Job are as made.
+/// Checks that the generated selector and labels have their expected values.
 fn generated(job: &Value, errors: &mut Errors) {
     let Some(wanted) = job.pointer("/spec/selector").filter(|wanted| wanted.is_object()) else { return };
     if is_true(job, "/spec/manualSelector") {
@@ -110,7 +111,7 @@ fn generated(job: &Value, errors: &mut Errors) {
     }
 }
 
-/// A spec that lies at `path`, but for its selector.
+/// Validates a spec at `path`, except for its selector.
 pub(in crate::kinds) fn spec(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     numbers(spec, path, errors);
     if let Some(manager) = spec.get("managedBy").and_then(Value::as_str) {
@@ -152,7 +153,7 @@ fn numbers(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// `acme.io/foo`.
+/// Validates `managedBy`, a domain-prefixed path such as `acme.io/foo`.
 fn managed_by(manager: &str, path: &Path<'_>, errors: &mut Errors) {
     match manager.split_once('/') {
         _ if manager.is_empty() => errors.required(path, ""),

@@ -1,7 +1,6 @@
-//! What a Node may say, and how it may change. Main functions: [`node`] and [`update`]. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/node-v1/>.
+//! Validation of Nodes and Node updates. Alpha scheduler annotations are not validated.
 //!
-//! Leaves out: annotations of alpha schedulers.
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/node-v1/>.
 
 use std::{
     collections::{BTreeSet, HashSet},
@@ -26,10 +25,10 @@ const STATUS: Path<'static> = Path::new("status");
 
 const EFFECTS: &[&str] = &["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
-/// Characters of the name of a feature.
+/// Maximum length of a declared feature name.
 const FEATURE_MAX: usize = 253;
 
-/// Checks a node by itself.
+/// Validates a Node.
 pub(super) fn node(node: &Value, errors: &mut Errors) {
     taints(node, errors);
     amounts(node, errors);
@@ -41,8 +40,8 @@ pub(super) fn node(node: &Value, errors: &mut Errors) {
     ranges(node, errors);
 }
 
-/// Checks a change, of the node or of its status. Metadata, taints, whether it takes pods, and the status may change; the rest of the
-/// spec is set once.
+/// Validates an update of a Node or its status. Metadata, taints, `unschedulable` and the status may change; the rest
+/// of the spec can be set only once.
 pub(super) fn update(new: &Value, old: &Value, errors: &mut Errors) {
     let addresses = items(new, "/status/addresses");
     let path = STATUS.child("addresses");
@@ -63,8 +62,8 @@ pub(super) fn update(new: &Value, old: &Value, errors: &mut Errors) {
     }
 }
 
-/// Ranges of pods stay once they are there: one error for each that differs. Unlike upstream, where a node has to be made anew for that,
-/// one of a second family may follow: clusters become dual-stack while they run.
+/// Pod CIDRs are immutable once set, and each changed CIDR gives one error. Unlike upstream, a CIDR of the other IP
+/// family may be appended, so that a running cluster can become dual-stack.
 fn set_ranges(new: &Value, old: &Value, errors: &mut Errors) {
     let (new, old) = (items(new, "/spec/podCIDRs"), items(old, "/spec/podCIDRs"));
     let differing = match old {
@@ -79,7 +78,7 @@ fn set_ranges(new: &Value, old: &Value, errors: &mut Errors) {
     }
 }
 
-/// The path is upstream's, although they are in the spec.
+/// Errors use upstream's path `metadata.taints`, although taints are in the spec.
 fn taints(node: &Value, errors: &mut Errors) {
     let path = METADATA.child("taints");
     let taints = items(node, "/spec/taints");
@@ -115,7 +114,7 @@ fn amounts(node: &Value, errors: &mut Errors) {
     }
 }
 
-/// Sorted, each once.
+/// Checks that declared features are sorted and unique.
 fn features(node: &Value, errors: &mut Errors) {
     let path = STATUS.child("declaredFeatures");
     let names: Vec<&str> =
@@ -134,7 +133,7 @@ fn features(node: &Value, errors: &mut Errors) {
     }
 }
 
-/// What is wrong with the name of a feature: `MyFeature` or `MyFeature/mySubFeature` it should be.
+/// Returns an error message unless the name has the form `MyFeature` or `MyFeature/mySubFeature`.
 fn feature(name: &str) -> Option<String> {
     let what = format!("invalid feature name {}:", crate::gotext::quote(name));
     if name.len() > FEATURE_MAX {
@@ -148,7 +147,7 @@ fn feature(name: &str) -> Option<String> {
     (!sound).then(|| format!("{what} {why}"))
 }
 
-/// One range of each family at most.
+/// Checks that there is at most one pod CIDR per IP family.
 fn ranges(node: &Value, errors: &mut Errors) {
     let path = SPEC.child("podCIDRs");
     let all = items(node, "/spec/podCIDRs");
@@ -191,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn taints_are_sound_and_unique() {
+    fn taints_are_valid_and_unique() {
         let taint = json!({ "key": "a", "effect": "NoSchedule" });
         check(
             json!({ "spec": { "taints": [taint, { "key": "a", "effect": "Never" }, { "key": "a" }, taint] } }),
@@ -204,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_one_of_each_family_at_most() {
+    fn at_most_one_cidr_per_family() {
         let ranges = |ranges: &[&str]| json!({ "spec": { "podCIDRs": ranges } });
         check(ranges(&["10.0.0.0/24", "fd00::/64"]), &[]);
         check(
@@ -222,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_some_or_none_of_a_resource() {
+    fn validates_resource_amounts() {
         check(json!({ "status": { "capacity": { "cpu": "1500m", "example.com/gpu": 2, "hugepages-2Mi": "0" } } }), &[]);
         check(
             json!({ "status": { "capacity": { "cpu": "-1", "pods": "1500m" }, "allocatable": { "example.com/gpu": "500m" },
@@ -237,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn features_are_sorted_and_well_named() {
+    fn validates_declared_features() {
         let features = |names: &[&str]| json!({ "status": { "declaredFeatures": names } });
         check(features(&["A", "B/some1"]), &[]);
         check(
@@ -251,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_once_stays() {
+    fn write_once_fields_are_immutable() {
         let spec = |spec: Value| json!({ "spec": spec });
         let ranges = r#"spec.podCIDRs: Forbidden: node updates may not change podCIDR except from "" to valid"#;
         change(spec(json!({})), spec(json!({ "podCIDRs": ["10.0.0.0/24"], "providerID": "x" })), &[]);
@@ -274,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn configuration_through_the_api_is_no_more() {
+    fn drops_dynamic_kubelet_config() {
         let whole = || json!({ "spec": { "configSource": {} }, "status": { "config": {} } });
         let mut made = whole();
         (NODE.hooks.prepare_create)(&mut made, &Ctx { now: Timestamp::UNIX_EPOCH });

@@ -1,5 +1,6 @@
-//! Which volume a claim gets, for the controller that binds and for the scheduler, which looks at one node's volumes.
-//! Main function: [`best`]. Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#binding>.
+//! Matches claims to volumes. Used by the binding controller, and by the scheduler for one node's volumes.
+//!
+//! See <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#binding>.
 
 use serde_json::Value;
 
@@ -10,16 +11,17 @@ use crate::{
     selector::Labels,
 };
 
-/// Class in an annotation, from before there was a field; it counts more.
+/// The legacy storage class annotation. It takes precedence over the field.
 pub const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 
-/// The class of a volume or claim, empty for none; `None` where a claim does not say, so that it may get the default one.
+/// Returns the storage class of a volume or claim. An empty string means no class; `None` means unset, so a claim may
+/// get the default class.
 #[must_use]
 pub fn class(object: &Value) -> Option<&str> {
     meta::annotation(object, CLASS_ANNOTATION).or_else(|| object.pointer("/spec/storageClassName")?.as_str())
 }
 
-/// Whether a volume says that it is for this claim: one that a claim was chosen for, or that is bound to it.
+/// Returns whether the volume's `claimRef` refers to this claim.
 #[must_use]
 pub fn is_for(volume: &Value, claim: &Value) -> bool {
     let said = |field: &str| text(volume, &format!("/spec/claimRef/{field}"));
@@ -29,10 +31,11 @@ pub fn is_for(volume: &Value, claim: &Value) -> bool {
         && !said("name").is_empty()
 }
 
-/// The volume that a claim gets of these: the one that is for it, else the smallest that will do, with the fewest modes.
+/// Picks the volume for a claim: one reserved for it, otherwise the suitable one with the fewest access modes and then
+/// the smallest size.
 ///
 /// # Errors
-/// Where the claim's selector cannot be read.
+/// Fails if the claim's selector is invalid.
 pub fn best<'a, V: AsRef<Value>>(
     claim: &Value,
     volumes: impl IntoIterator<Item = &'a V>,
@@ -54,7 +57,7 @@ pub fn best<'a, V: AsRef<Value>>(
     Ok(free.into_iter().min_by(|one, other| rank(one.as_ref()).cmp(&rank(other.as_ref()))))
 }
 
-/// What a claim asks for.
+/// The requirements of a claim.
 struct Wish<'a> {
     claim: &'a Value,
     size: Quantity,
@@ -68,7 +71,7 @@ impl<'a> Wish<'a> {
         Ok(Self { claim, size: size(claim, "/spec/resources/requests/storage"), labels })
     }
 
-    /// What every volume must be, also one that somebody chose.
+    /// Checks the requirements that apply to every volume, even a pre-bound one.
     fn could_hold(&self, volume: &Value) -> bool {
         let attributes = |object| text(object, "/spec/volumeAttributesClassName");
         size(volume, "/spec/capacity/storage") >= self.size
@@ -77,7 +80,7 @@ impl<'a> Wish<'a> {
             && !meta::is_being_deleted(volume)
     }
 
-    /// What one must be that nobody chose.
+    /// Checks the further requirements for a volume that is not pre-bound.
     fn would_take(&self, volume: &Value) -> bool {
         let offered = items(volume, "/spec/accessModes");
         text(volume, "/status/phase") == "Available"
@@ -112,7 +115,7 @@ mod tests {
         }
     }
 
-    /// A claim of one gibibyte of class `c` for one node, with this change.
+    /// Builds a 1 GiB `ReadWriteOnce` claim of class `c`, and applies a patch.
     fn claim(change: &Value) -> Value {
         let spec = json!({
             "storageClassName": "c", "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } },
@@ -120,7 +123,7 @@ mod tests {
         changed(json!({ "metadata": { "name": "k", "namespace": "n", "uid": "u" }, "spec": spec }), change)
     }
 
-    /// A volume that such a claim gets, with this change.
+    /// Builds a volume that matches that claim, and applies a patch.
     fn volume(name: &str, change: &Value) -> Named {
         let spec = json!({
             "storageClassName": "c", "accessModes": ["ReadWriteOnce"], "capacity": { "storage": "1Gi" },
@@ -139,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_is_looked_at_whole() {
+    fn checks_all_requirements() {
         let spec = |spec: Value| json!({ "spec": spec });
         let cases = [
             (json!({}), json!({}), true),
@@ -171,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_chosen_counts_more_than_what_fits_best() {
+    fn prefers_pre_bound_volume_over_best_fit() {
         let chosen = json!({
             "spec": { "claimRef": { "namespace": "n", "name": "k" }, "storageClassName": "d", "capacity": { "storage": "9Gi" } },
             "status": { "phase": "Pending" },
@@ -190,7 +193,7 @@ mod tests {
         };
         assert_eq!(of(&["large", "both", "small", "chosen"]).as_deref(), Some("chosen"));
         assert_eq!(of(&["large", "both", "small"]).as_deref(), Some("small"));
-        assert_eq!(of(&["large", "both"]).as_deref(), Some("large"), "fewer modes count more than size");
+        assert_eq!(of(&["large", "both"]).as_deref(), Some("large"), "fewer access modes take precedence over size");
         let unreadable =
             claim(&json!({ "spec": { "selector": { "matchExpressions": [{ "key": "a", "operator": "Near" }] } } }));
         assert!(best(&unreadable, &[volume("v", &json!({}))]).is_err());

@@ -1,4 +1,4 @@
-//! How the store finds volumes: by the claim that they are for, and those that are for none by class.
+//! Store indexes of PersistentVolumes: by claim, and unclaimed volumes by storage class.
 
 use serde_json::Value;
 
@@ -11,10 +11,10 @@ use super::{
     fit,
 };
 
-/// Name of the index by the claim that a volume is for: `<namespace>/<name>`.
+/// The index by `claimRef`, as `<namespace>/<name>`.
 pub const CLAIM: &str = "claim";
 
-/// Name of the index by class of the volumes that are for no claim.
+/// The index of unclaimed volumes by storage class.
 pub const FREE: &str = "freeOfClass";
 
 pub(super) const ALL: &[Index] = &[
@@ -27,14 +27,14 @@ pub(super) const ALL: &[Index] = &[
     Index { name: BY_ATTRIBUTES, values: named_by },
 ];
 
-/// Namespace and name of the claim that a volume is for.
+/// Returns the namespace and name in a volume's `claimRef`.
 #[must_use]
 pub fn claim(volume: &Value) -> Option<(&str, &str)> {
     let claim = volume.pointer("/spec/claimRef").filter(|claim| claim.is_object())?;
     Some((text(claim, "/namespace"), text(claim, "/name")))
 }
 
-/// The class of a volume that is for no claim; empty for none.
+/// Returns the storage class of an unclaimed volume, empty if it has none. Returns `None` for a claimed volume.
 #[must_use]
 pub fn free_of(volume: &Value) -> Option<&str> {
     claim(volume).is_none().then(|| fit::class(volume).unwrap_or_default())

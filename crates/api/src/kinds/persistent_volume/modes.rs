@@ -1,5 +1,6 @@
-//! How volumes are used, which volumes, claims and templates of claims say alike. Main functions: [`check`], [`shown`].
-//! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#access-modes>.
+//! Access modes, volume modes and class names, shared by volumes, claims and claim templates.
+//!
+//! See <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#access-modes>.
 
 use serde_json::Value;
 
@@ -9,26 +10,26 @@ use crate::{
     names,
 };
 
-/// Access modes and what they are called in short, in the order shown.
+/// Access modes and their abbreviations, in display order.
 const SHORT: &[(&str, &str)] =
     &[("ReadWriteOnce", "RWO"), ("ReadOnlyMany", "ROX"), ("ReadWriteMany", "RWX"), ("ReadWriteOncePod", "RWOP")];
 
-/// As messages list them.
+/// Access modes in the order that error messages list them.
 const MODES: &[&str] = &["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 
-/// The one that goes with no other.
+/// The access mode that cannot be combined with others.
 const ALONE: &str = "ReadWriteOncePod";
 
-/// What a volume is to a container.
+/// The valid values of `volumeMode`.
 const VOLUME_MODES: &[&str] = &["Block", "Filesystem"];
 
-/// What a volume is that does not say.
+/// The default `volumeMode`.
 pub(in crate::kinds) const FILESYSTEM: &str = "Filesystem";
 
-/// Cell of a value that was never said.
+/// The cell for an unset value.
 pub(in crate::kinds) const UNSET: &str = "<unset>";
 
-/// `RWO,ROX`.
+/// Formats access modes as `RWO,ROX`.
 #[must_use]
 pub(in crate::kinds) fn shown(object: &Value, pointer: &str) -> String {
     let modes = items(object, pointer);
@@ -36,7 +37,7 @@ pub(in crate::kinds) fn shown(object: &Value, pointer: &str) -> String {
     SHORT.iter().filter(|(mode, _)| has(mode)).map(|(_, short)| *short).collect::<Vec<_>>().join(",")
 }
 
-/// Access modes of a spec: those there are.
+/// Validates the access modes of a spec.
 pub(in crate::kinds) fn check(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let path = path.child("accessModes");
     let modes = items(spec, "/accessModes").iter().filter_map(Value::as_str);
@@ -47,13 +48,13 @@ pub(in crate::kinds) fn check(spec: &Value, path: &Path<'_>, errors: &mut Errors
     }
 }
 
-/// `volumeMode` of a spec.
+/// Validates the `volumeMode` of a spec.
 pub(in crate::kinds) fn check_volume_mode(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let mode = spec.get("volumeMode").and_then(Value::as_str).filter(|mode| !VOLUME_MODES.contains(mode));
     mode.into_iter().for_each(|mode| errors.not_supported(&path.child("volumeMode"), mode, VOLUME_MODES));
 }
 
-/// The name of a class of some kind, where a field of a spec has one.
+/// Validates the class name in `field`, if it is set.
 pub(in crate::kinds) fn check_class(spec: &Value, field: &str, path: &Path<'_>, errors: &mut Errors) {
     let name = spec.get(field).and_then(Value::as_str).unwrap_or_default();
     let wrong = if name.is_empty() { Vec::new() } else { names::dns1123_subdomain(name) };

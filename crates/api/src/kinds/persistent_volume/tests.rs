@@ -1,4 +1,4 @@
-//! Volumes on their way in: defaults, each wrong thing beside what is told of it, what may change, cells.
+//! Tests of PersistentVolume defaults, validation, updates and Table cells.
 
 use jiff::Timestamp;
 
@@ -9,7 +9,7 @@ mod sources;
 
 const KIND: &Kind = &PERSISTENT_VOLUME;
 
-/// A sound volume with this change, as it is stored by a create.
+/// Builds a valid volume, patches its spec, and runs the create hooks.
 fn made(change: &Value) -> Value {
     let spec = json!({
         "capacity": { "storage": "1Gi" }, "accessModes": ["ReadWriteOnce"], "hostPath": { "path": "/data" },
@@ -41,7 +41,7 @@ fn check_update(old: Value, new: Value, expect: &[&str]) {
 }
 
 #[test]
-fn a_plain_one_is_given_defaults() {
+fn applies_defaults() {
     let volume = made(&json!({}));
     let spec = json!({
         "capacity": { "storage": "1Gi" }, "accessModes": ["ReadWriteOnce"], "hostPath": { "path": "/data", "type": "" },
@@ -54,7 +54,7 @@ fn a_plain_one_is_given_defaults() {
 }
 
 #[test]
-fn a_volume_is_of_one_sort_and_has_a_size() {
+fn requires_one_source_and_a_capacity() {
     check(json!({}), &[]);
     check(
         json!({ "capacity": null, "accessModes": null, "hostPath": null }),
@@ -86,7 +86,7 @@ fn a_volume_is_of_one_sort_and_has_a_size() {
 }
 
 #[test]
-fn words_are_among_those_known() {
+fn rejects_unknown_enum_values() {
     check(
         json!({ "accessModes": ["ReadWriteOnce", "ReadWriteOncePod", "Any"] }),
         &[
@@ -112,7 +112,7 @@ fn words_are_among_those_known() {
 }
 
 #[test]
-fn local_volumes_are_somewhere() {
+fn local_volumes_require_node_affinity() {
     let affinity = |required: Value| json!({ "required": required });
     let here = json!({ "nodeSelectorTerms": [{ "matchExpressions": [
         { "key": "kubernetes.io/hostname", "operator": "In", "values": ["node-1"] },
@@ -135,7 +135,7 @@ fn local_volumes_are_somewhere() {
 }
 
 #[test]
-fn mount_options_in_an_annotation_are_for_some_sources() {
+fn mount_options_annotation_depends_on_source() {
     let check = |change: Value, expect: &[&str]| {
         let mut volume = made(&change);
         volume["metadata"]["annotations"] = json!({ warnings::MOUNT_OPTIONS: "ro" });
@@ -151,7 +151,7 @@ fn mount_options_in_an_annotation_are_for_some_sources() {
 }
 
 #[test]
-fn what_and_where_it_is_stays() {
+fn source_and_node_affinity_are_immutable() {
     let csi = |fields: Value| json!({ "hostPath": null, "csi": fields });
     check_update(json!({}), json!({ "capacity": { "storage": "2Gi" }, "storageClassName": "a" }), &[]);
     check_update(
@@ -191,7 +191,7 @@ fn what_and_where_it_is_stays() {
 }
 
 #[test]
-fn another_phase_begins_when_it_is_told() {
+fn stamps_phase_transitions() {
     let at = |second: i64| Ctx { now: Timestamp::from_second(second).expect("a time") };
     let time = |second: i64| Value::from(meta::time(at(second).now));
     let check = |status: Value, expect: Value| {
@@ -208,7 +208,7 @@ fn another_phase_begins_when_it_is_told() {
 }
 
 #[test]
-fn cells_and_warnings_are_those_of_kubectl() {
+fn table_and_warnings_match_upstream() {
     let mut volume = made(&json!({
         "accessModes": ["ReadWriteMany", "ReadWriteOnce", "ReadWriteOnce"], "storageClassName": "s",
         "claimRef": { "namespace": "n", "name": "c" },

@@ -1,5 +1,6 @@
-//! What a PersistentVolume may be, and what of it may change. Main functions: [`whole`], [`update`]. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/persistent-volume-v1/>; paths and words are upstream's.
+//! Validation of PersistentVolumes and their updates, with upstream's field paths and messages.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/persistent-volume-v1/>.
 
 use serde_json::{Value, json};
 
@@ -27,10 +28,10 @@ use crate::{
 
 const SPEC: Path<'static> = Path::new("spec");
 
-/// Sources in the order they are looked at, and what messages call them.
+/// Volume sources in validation order: field, name in error paths, and check.
 pub(super) const SOURCES: &[(&str, &str, Check)] = &[
     ("hostPath", "hostPath", volume::host_path),
-    // Upstream tells of this one's fields as if it had a shorter name.
+    // Upstream uses a shorter name in this source's error paths.
     ("gcePersistentDisk", "persistentDisk", remote::gce),
     ("awsElasticBlockStore", "awsElasticBlockStore", remote::aws),
     ("glusterfs", "glusterfs", remote::gluster_volume),
@@ -56,7 +57,7 @@ pub(super) const SOURCES: &[(&str, &str, Check)] = &[
 
 const POLICIES: &[&str] = &["Delete", "Recycle", "Retain"];
 
-/// Checks a volume by itself.
+/// Validates a volume.
 pub(super) fn whole(object: &Value, errors: &mut Errors) {
     let empty = json!({});
     let spec = object.get("spec").unwrap_or(&empty);
@@ -81,7 +82,7 @@ pub(super) fn whole(object: &Value, errors: &mut Errors) {
     options(object, spec, errors);
 }
 
-/// Options of a mount in an annotation are for the sources that had them before there was a field.
+/// The mount options annotation is allowed only for sources that supported it before the field existed.
 fn options(object: &Value, spec: &Value, errors: &mut Errors) {
     const NEVER: &[&str] =
         &["hostPath", "flocker", "fc", "flexVolume", "portworxVolume", "scaleIO", "local", "storageos", "csi"];
@@ -107,7 +108,7 @@ fn capacity(spec: &Value, errors: &mut Errors) {
     }
 }
 
-/// An amount of something that there has to be some of.
+/// Checks that a quantity is positive.
 fn positive(amount: &Value, path: &Path<'_>, errors: &mut Errors) {
     let Ok(amount) = Quantity::from_json(amount) else { return };
     if amount.value() < 0 {
@@ -132,7 +133,7 @@ fn given<'a>(object: &'a Value, field: &str) -> Option<&'a Value> {
     object.get(field).filter(|value| value.is_object())
 }
 
-/// One source, and what it asks of the rest.
+/// Checks that there is exactly one source, and validates it and the fields that it requires.
 fn source(spec: &Value, name: &str, errors: &mut Errors) {
     let mut sources =
         SOURCES.iter().filter_map(|(field, told, check)| Some((*field, *told, check, given(spec, field)?)));
@@ -153,7 +154,7 @@ fn source(spec: &Value, name: &str, errors: &mut Errors) {
     }
 }
 
-/// Whether a path is `/`, however it is written.
+/// Returns whether a path is equivalent to `/`.
 fn is_root(path: &str) -> bool {
     path.starts_with('/') && path.split('/').all(|step| ["", "."].contains(&step))
 }
@@ -169,14 +170,14 @@ fn attributes(spec: &Value, errors: &mut Errors) {
     }
 }
 
-/// `(new, old)`: what a volume is stays, and where it can be used.
+/// Validates an update. The source, volume mode and node affinity are immutable.
 pub(super) fn update(new: &Value, old: &Value, errors: &mut Errors) {
     let (mut before, mut fixed) = (sources(old), sources(new));
     // `readOnly: false` equals an absent `readOnly`. Which one is stored depends on the client that wrote the volume.
     let both = [&mut before, &mut fixed].into_iter().filter_map(Value::as_object_mut).flat_map(|all| all.values_mut());
     both.filter_map(Value::as_object_mut).for_each(|source| source.retain(|_, value| *value != false));
     if before.pointer("/csi").is_some() && before.pointer("/csi/controllerExpandSecretRef").is_none() {
-        // It may be told later how to make it larger.
+        // `controllerExpandSecretRef` may be added later.
         fixed.get_mut("csi").and_then(Value::as_object_mut).map(|csi| csi.remove("controllerExpandSecretRef"));
     }
     if fixed != before {
@@ -196,14 +197,14 @@ pub(super) fn update(new: &Value, old: &Value, errors: &mut Errors) {
     }
 }
 
-/// The sources of a volume, and nothing else.
+/// Extracts the source fields of a volume.
 fn sources(object: &Value) -> Value {
     let spec = object.get("spec");
     let all = SOURCES.iter().filter_map(|(field, ..)| Some(((*field).to_owned(), given(spec?, field)?.clone())));
     Value::Object(all.collect())
 }
 
-/// Where it can be used stays once it is said, but for labels that got other names.
+/// Node affinity is immutable once set, except for replacing beta labels with their GA names.
 fn affinity_stays(new: &Value, old: &Value, errors: &mut Errors) {
     let affinity = |object: &Value| object.pointer("/spec/nodeAffinity").cloned().unwrap_or_default();
     let (mut before, after) = (affinity(old), affinity(new));
@@ -217,7 +218,7 @@ fn affinity_stays(new: &Value, old: &Value, errors: &mut Errors) {
     }
 }
 
-/// Gives old requirements the newer names of their labels, where the new ones have these.
+/// Renames beta labels in the old affinity wherever the new one uses the GA name.
 fn rename(old: &mut Value, new: &Value) {
     let terms = old.pointer_mut("/required/nodeSelectorTerms").and_then(Value::as_array_mut);
     for (term, now) in terms.into_iter().flatten().zip(items(new, "/required/nodeSelectorTerms")) {

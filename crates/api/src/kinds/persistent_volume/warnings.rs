@@ -1,4 +1,4 @@
-//! What of a new volume is let pass, and does nothing here or anywhere any more. Main function: [`of`]; the words are upstream's.
+//! Upstream's warnings about deprecated and removed PersistentVolume fields.
 
 use serde_json::Value;
 
@@ -11,14 +11,14 @@ use super::{
 };
 use crate::{field::Path, meta};
 
-/// Annotation: how it is to be mounted.
+/// The legacy mount options annotation.
 pub(super) const MOUNT_OPTIONS: &str = "volume.beta.kubernetes.io/mount-options";
 
-/// Annotations that became fields.
+/// Annotations that were replaced by fields.
 const ANNOTATIONS: &[(&str, &str, &str)] =
     &[(CLASS_ANNOTATION, "v1.8", "storageClassName"), (MOUNT_OPTIONS, "v1.31", "mountOptions")];
 
-/// Sources that nothing mounts any more: the field, what messages call it, since when it was to go, and since when it is gone.
+/// Removed sources: field, name in messages, version of deprecation, and version of removal.
 const GONE: &[(&str, &str, &str, &str)] = &[
     ("cephfs", "cephfs", "v1.28", "v1.31"),
     ("photonPersistentDisk", "photonPersistentDisk", "v1.11", "v1.16"),
@@ -28,7 +28,7 @@ const GONE: &[(&str, &str, &str, &str)] = &[
     ("glusterfs", "glusterfs", "v1.25", "v1.26"),
 ];
 
-/// Warnings of a new volume.
+/// Returns the warnings for a volume.
 pub(super) fn of(volume: &Value) -> Vec<String> {
     let (mut told, spec) = (annotations(volume, ANNOTATIONS), Path::new("spec"));
     if text(volume, "/spec/persistentVolumeReclaimPolicy") == "Recycle" {
@@ -54,7 +54,8 @@ pub(super) fn of(volume: &Value) -> Vec<String> {
     told
 }
 
-/// Warnings of annotations that became fields: annotation, since when, field.
+/// Warns about annotations that were replaced by fields. Each entry is an annotation, its version of deprecation, and
+/// the field.
 pub(in crate::kinds) fn annotations(object: &Value, all: &[(&str, &str, &str)]) -> Vec<String> {
     let metadata = Path::new("metadata");
     let path = metadata.child("annotations");

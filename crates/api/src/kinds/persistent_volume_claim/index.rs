@@ -1,4 +1,4 @@
-//! How the store finds claims that are not bound: by what they wait for.
+//! Store indexes of PersistentVolumeClaims.
 
 use serde_json::Value;
 
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::meta;
 
-/// Name of the index of claims that are not bound by what they [want](wants).
+/// The index of unbound claims by [`unbound_key`].
 pub const WANTS: &str = "wants";
 
 pub(super) const ALL: &[Index] = &[
@@ -22,7 +22,7 @@ pub(super) const ALL: &[Index] = &[
     Index { name: BY_ATTRIBUTES, values: named_by },
 ];
 
-/// What a claim that is not bound waits for: `volume/<name>` where it names one, else `class/<name>`.
+/// Returns what an unbound claim waits for: `volume/<name>` if it names a volume, otherwise `class/<name>`.
 #[must_use]
 pub fn wants(claim: &Value) -> Option<String> {
     if meta::annotation(claim, BIND_COMPLETED).is_some() {

@@ -1,4 +1,4 @@
-//! Claims on their way in: defaults, each wrong thing beside what is told of it, what may change, cells.
+//! Tests of PersistentVolumeClaim defaults, validation, updates and Table cells.
 
 use jiff::Timestamp;
 
@@ -9,7 +9,7 @@ const KIND: &Kind = &PERSISTENT_VOLUME_CLAIM;
 
 const SIZE: &str = "spec.resources[storage]";
 
-/// A sound claim with this change, as it is stored by a create.
+/// Builds a valid claim, patches its spec, and runs the create hooks.
 fn made(change: &Value) -> Value {
     let spec = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } });
     let mut claim = json!({ "metadata": { "name": "c", "namespace": "n" }, "spec": spec });
@@ -32,7 +32,7 @@ fn check(change: Value, expect: &[&str]) {
     assert_eq!(told(|errors| (KIND.hooks.validate)(&made(&change), errors)), expect, "{change}");
 }
 
-/// A merge patch of a claim with this spec and status.
+/// Asserts the errors of a merge patch to a claim with this spec and status.
 fn check_update((spec, status): (Value, Value), patch: Value, expect: &[&str]) {
     let mut old = made(&spec);
     crate::patch::merge(&mut old, json!({ "status": status }).to_string().as_bytes()).expect("a patch");
@@ -43,7 +43,7 @@ fn check_update((spec, status): (Value, Value), patch: Value, expect: &[&str]) {
 }
 
 #[test]
-fn a_plain_one_is_given_defaults() {
+fn applies_defaults() {
     let claim = made(&json!({}));
     assert_eq!(
         (&claim["spec"]["volumeMode"], &claim["status"]),
@@ -52,7 +52,7 @@ fn a_plain_one_is_given_defaults() {
 }
 
 #[test]
-fn sources_are_said_twice_or_dropped() {
+fn mirrors_or_drops_data_sources() {
     let sources = |change: Value| {
         let claim = made(&change);
         [claim["spec"]["dataSource"].clone(), claim["spec"]["dataSourceRef"].clone()]
@@ -68,7 +68,7 @@ fn sources_are_said_twice_or_dropped() {
 }
 
 #[test]
-fn a_claim_says_how_much_it_wants_and_how() {
+fn requires_size_and_access_modes() {
     check(json!({}), &[]);
     check(
         json!({ "accessModes": null, "resources": null }),
@@ -97,7 +97,7 @@ fn a_claim_says_how_much_it_wants_and_how() {
 }
 
 #[test]
-fn sources_are_sound() {
+fn validates_data_sources() {
     check(
         json!({ "dataSourceRef": { "kind": "Pod" } }),
         &[
@@ -115,7 +115,7 @@ fn sources_are_sound() {
 }
 
 #[test]
-fn templates_name_nothing() {
+fn templates_reject_name_and_other_metadata() {
     let spec = made(&json!({}))["spec"].clone();
     let check = |metadata: Value, expect: &[&str]| {
         let template = json!({ "metadata": metadata, "spec": spec });
@@ -136,7 +136,7 @@ fn resized(amount: &str) -> Value {
     json!({ "spec": { "resources": { "requests": { "storage": amount } } } })
 }
 
-/// What is told of a change of this line.
+/// Returns the immutability error with this diff.
 fn immutable(was: &str, is: &str) -> String {
     format!(
         "spec: Forbidden: spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims\n{was}{is}"
@@ -144,7 +144,7 @@ fn immutable(was: &str, is: &str) -> String {
 }
 
 #[test]
-fn a_bound_claim_changes_its_size_only() {
+fn bound_claim_allows_only_resize() {
     let bound = || (json!({ "volumeName": "v" }), json!({ "phase": "Bound", "capacity": { "storage": "1Gi" } }));
     check_update(bound(), resized("2Gi"), &[]);
     check_update(bound(), resized("1024Mi"), &[]);
@@ -173,7 +173,7 @@ fn a_bound_claim_changes_its_size_only() {
 }
 
 #[test]
-fn a_waiting_claim_is_given_a_volume_and_a_class_once() {
+fn pending_claim_sets_volume_and_class_once() {
     let waiting = || (json!({}), json!({}));
     check_update(waiting(), json!({ "spec": { "volumeName": "v" } }), &[]);
     let was = r#"- resources.requests.storage: "1Gi"
@@ -195,7 +195,7 @@ fn a_waiting_claim_is_given_a_volume_and_a_class_once() {
 }
 
 #[test]
-fn a_status_tells_of_storage() {
+fn validates_status_resources() {
     let check = |status: Value, expect: &[&str]| {
         let mut claim = made(&json!({}));
         claim["status"] = status;
@@ -213,7 +213,7 @@ fn a_status_tells_of_storage() {
 }
 
 #[test]
-fn cells_and_warnings_are_those_of_kubectl() {
+fn table_and_warnings_match_upstream() {
     let mut claim = made(&json!({ "storageClassName": "s", "resources": { "requests": { "storage": "1500m" } } }));
     let cells = |claim: &Value| -> Vec<Value> {
         KIND.columns.iter().map(|column| (column.cell)(claim, Timestamp::UNIX_EPOCH)).collect()

@@ -1,6 +1,7 @@
-//! What of a claim may change: its size and its class of attributes once it has a volume, who its volume is, its class where it had
-//! none. Main functions: [`whole`], [`status`]. Spec:
-//! <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#expanding-persistent-volumes-claims>; paths and words are upstream's.
+//! Validation of PersistentVolumeClaim updates, with upstream's field paths and messages.
+//!
+//! A bound claim may change its size and volume attributes class. The volume name and storage class may be set once.
+//! See <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#expanding-persistent-volumes-claims>.
 
 use serde_json::{Map, Value};
 
@@ -20,7 +21,7 @@ const STATUS: Path<'static> = Path::new("status");
 
 const IMMUTABLE: &str = "field is immutable";
 
-/// How far a larger volume is.
+/// The valid values in `allocatedResourceStatuses`.
 const RESIZES: &[&str] = &[
     "ControllerResizeInProgress",
     "ControllerResizeInfeasible",
@@ -29,7 +30,7 @@ const RESIZES: &[&str] = &[
     "NodeResizePending",
 ];
 
-/// `(new, old)`: a change of the claim itself.
+/// Validates an update of the main resource.
 pub(super) fn whole(new: &Value, old: &Value, errors: &mut Errors) {
     let (mut after, before) = (spec(new), spec(old));
     class(new, old, &mut after, errors);
@@ -53,7 +54,7 @@ pub(super) fn whole(new: &Value, old: &Value, errors: &mut Errors) {
     attributes(new, old, errors);
 }
 
-/// A spec to compare: amounts are alike however they are written, and what is empty is not there.
+/// Normalizes a spec for comparison: quantities become canonical and empty values are removed.
 fn spec(claim: &Value) -> Map<String, Value> {
     let mut spec = claim.get("spec").and_then(Value::as_object).cloned().unwrap_or_default();
     if let Some(resources) = spec.get_mut("resources").and_then(Value::as_object_mut) {
@@ -69,7 +70,7 @@ fn spec(claim: &Value) -> Map<String, Value> {
     spec
 }
 
-/// Depth is bounded by the parser.
+/// Removes empty values recursively. The parser bounds the depth.
 fn without_empty(fields: &mut Map<String, Value>) {
     fields.values_mut().filter_map(Value::as_object_mut).for_each(without_empty);
     let empty = |value: &Value| match value {
@@ -81,7 +82,7 @@ fn without_empty(fields: &mut Map<String, Value>) {
     fields.retain(|name, value| !empty(value) || name == "selector");
 }
 
-/// A class may be given to a claim that has none; one in an annotation may move into the field, and stays the same.
+/// A claim without a class may be given one. A class in the annotation may move to the field, but must not change.
 fn class(new: &Value, old: &Value, after: &mut Map<String, Value>, errors: &mut Errors) {
     const FIELD: &str = "storageClassName";
     let field =
@@ -106,7 +107,7 @@ fn annotation_stays(was: Option<&str>, is: Option<&str>, errors: &mut Errors) {
     }
 }
 
-/// Its volume may be named once.
+/// Allows `volumeName` to be set once.
 fn volume(after: &mut Map<String, Value>, before: &Map<String, Value>) {
     let named = |spec: &Map<String, Value>| spec.get("volumeName").is_some_and(|name| name != "");
     if !named(before) {
@@ -117,7 +118,7 @@ fn volume(after: &mut Map<String, Value>, before: &Map<String, Value>) {
     }
 }
 
-/// What may change of a claim that has its volume: makes it what it was.
+/// Resets the fields that a bound claim may change, so that the comparison ignores them.
 fn resizable(after: &mut Map<String, Value>, before: &Map<String, Value>) {
     let size = before.get("resources").and_then(|resources| resources.pointer("/requests/storage"));
     let requests = after.get_mut("resources").and_then(|resources| resources.get_mut("requests"));
@@ -132,7 +133,7 @@ fn resizable(after: &mut Map<String, Value>, before: &Map<String, Value>) {
     }
 }
 
-/// Whoever asked for more than there is may ask for less again, but not for less than he has.
+/// A size request may be reduced, but must stay above the current capacity.
 fn size(new: &Value, old: &Value, errors: &mut Errors) {
     let amount = |claim: &Value, pointer: &str| {
         let read = claim.pointer(pointer).and_then(|amount| Quantity::from_json(amount).ok());
@@ -156,7 +157,7 @@ fn attributes(new: &Value, old: &Value, errors: &mut Errors) {
     errors.forbidden(&SPEC.child("volumeAttributesClassName"), why);
 }
 
-/// `(part, new, old)`: what came through the status.
+/// Validates an update of the status subresource.
 pub(super) fn status(_: &str, new: &Value, _: &Value, errors: &mut Errors) {
     let path = STATUS.child("capacity");
     entries(new, "/status/capacity").for_each(|(name, amount)| sound(amount, &path.key(name), errors));
@@ -182,7 +183,7 @@ fn sound(amount: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// Whether a volume can be measured in it.
+/// Validates a resource name in the status and returns whether it is valid.
 fn resource(name: &str, path: &Path<'_>, errors: &mut Errors) -> bool {
     let before = errors.0.len();
     names::qualified_name(name).into_iter().for_each(|why| errors.invalid(path, name, why));

@@ -1,5 +1,6 @@
-//! What a claim may wish for. Main functions: [`whole`], [`spec`], [`template`]. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/persistent-volume-claim-v1/>; paths and words are upstream's.
+//! Validation of PersistentVolumeClaims and claim templates, with upstream's field paths and messages.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/persistent-volume-claim-v1/>.
 
 use serde_json::{Value, json};
 
@@ -14,7 +15,7 @@ use crate::{
     selector,
 };
 
-/// Metadata that a template of claims may not have, and how upstream spells it.
+/// Metadata fields forbidden in a claim template, with their spelling in upstream's errors.
 const NOT_IN_TEMPLATES: &[(&str, &str)] = &[
     ("name", "name"),
     ("generateName", "generateName"),
@@ -31,13 +32,13 @@ const NOT_IN_TEMPLATES: &[(&str, &str)] = &[
     ("managedFields", "managedFields"),
 ];
 
-/// Checks a claim by itself.
+/// Validates a claim.
 pub(super) fn whole(claim: &Value, errors: &mut Errors) {
     let empty = json!({});
     spec(claim.get("spec").unwrap_or(&empty), &Path::new("spec"), errors);
 }
 
-/// A template of claims, as an ephemeral volume has it: what its claims are called is not for it to say.
+/// Validates the claim template of an ephemeral volume. Its metadata may have only labels and annotations.
 pub(in crate::kinds) fn template(template: &Value, path: &Path<'_>, errors: &mut Errors) {
     let (empty, at) = (json!({}), path.child("metadata"));
     let metadata = template.get("metadata").unwrap_or(&empty);
@@ -51,7 +52,7 @@ pub(in crate::kinds) fn template(template: &Value, path: &Path<'_>, errors: &mut
     spec(template.get("spec").unwrap_or(&empty), &path.child("spec"), errors);
 }
 
-/// The spec of a claim or template.
+/// Validates the spec of a claim or claim template.
 pub(in crate::kinds) fn spec(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     if items(spec, "/accessModes").is_empty() {
         errors.required(&path.child("accessModes"), "at least 1 access mode is required");
@@ -75,7 +76,7 @@ fn size(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// Where the content of the volume is to come from.
+/// Validates `dataSource` and `dataSourceRef`.
 fn sources(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let given = |field: &str| spec.get(field).filter(|source| source.is_object());
     let (old, new) = (given("dataSource"), given("dataSourceRef"));
@@ -91,7 +92,7 @@ fn sources(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     } else {
         return;
     };
-    // Upstream shows a path where the value should be, and a path shows nothing of itself.
+    // Upstream passes a field path as the value, and that prints as an empty object.
     errors.invalid(path, json!({}), why);
 }
 

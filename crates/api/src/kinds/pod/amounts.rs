@@ -1,5 +1,7 @@
-//! What the containers of a pod ask for together, and may use: [`requests`] and [`limits`]. What the pod counts for, with what
-//! it asks for as a whole (`spec.resources`) and its overhead: [`whole_requests`] and [`whole_limits`]. Spec:
+//! Computes a pod's total resource requests and limits.
+//!
+//! [`requests`] and [`limits`] sum over containers. [`effective_requests`] and [`effective_limits`] also include
+//! pod-level resources (`spec.resources`) and overhead. See
 //! <https://kubernetes.io/docs/concepts/workloads/pods/sidecar-containers/#resource-sharing-within-containers>.
 
 use std::collections::BTreeMap;
@@ -9,19 +11,20 @@ use serde_json::Value;
 use super::super::read::{entries, items, text};
 use crate::quantity::Quantity;
 
-/// What containers ask for at their most: all regular ones with all sidecars, or one init container with the sidecars before it.
+/// Returns the peak requests of the containers: all regular containers and sidecars, or one init container and the
+/// sidecars before it, whichever is larger.
 #[must_use]
 pub fn requests(spec: &Value) -> BTreeMap<&str, Quantity> {
     together(spec, "/resources/requests")
 }
 
-/// What containers may use at their most, counted likewise; those without a limit add nothing.
+/// Like [`requests`], for limits. Containers without a limit add nothing.
 #[must_use]
 pub fn limits(spec: &Value) -> BTreeMap<&str, Quantity> {
     together(spec, "/resources/limits")
 }
 
-/// What a pod asks for: what it says as a whole stands for its containers' words, and its overhead comes on top.
+/// Returns the pod's effective requests. Pod-level requests override the container totals, and overhead is added.
 #[must_use]
 pub fn whole_requests(spec: &Value) -> BTreeMap<&str, Quantity> {
     let mut sum = requests(spec);
@@ -33,7 +36,7 @@ pub fn whole_requests(spec: &Value) -> BTreeMap<&str, Quantity> {
     sum
 }
 
-/// What a pod may use, likewise; its overhead adds to limits that there are, and makes none.
+/// Returns the pod's effective limits. Overhead is added only to limits that are set.
 #[must_use]
 pub fn whole_limits(spec: &Value) -> BTreeMap<&str, Quantity> {
     let mut sum = limits(spec);
@@ -46,13 +49,13 @@ pub fn whole_limits(spec: &Value) -> BTreeMap<&str, Quantity> {
     sum
 }
 
-/// Whether a pod asks for anything as a whole.
+/// Returns whether the pod has pod-level requests or limits.
 #[must_use]
 pub fn asks_as_a_whole(spec: &Value) -> bool {
     ["/resources/requests", "/resources/limits"].iter().any(|which| of_the_whole(spec, which).next().is_some())
 }
 
-/// Only these can be asked for as a whole.
+/// Returns the pod-level amounts. Only CPU, memory and huge pages are supported at pod level.
 fn of_the_whole<'a>(spec: &'a Value, which: &str) -> impl Iterator<Item = (&'a str, Quantity)> {
     named(spec, which).filter(|(name, _)| ["cpu", "memory"].contains(name) || name.starts_with("hugepages-"))
 }

@@ -1,6 +1,6 @@
-//! Binding: says which node a pod runs on. Posted to `pods/<name>/binding`, or in the old way to `bindings`.
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/binding-v1/>.
-//! Main functions: [`validate`], [`bind`].
+//! Binding: assigns a pod to a node. It is posted to `pods/<name>/binding` or to the legacy `bindings` resource.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/binding-v1/>.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -14,7 +14,7 @@ use crate::{
     meta,
 };
 
-/// Core v1 Binding, answered and forgotten.
+/// Core v1 Binding. It is not stored.
 pub static BINDING: Kind = Kind {
     group: "",
     version: "v1",
@@ -36,10 +36,10 @@ pub static BINDING: Kind = Kind {
     hooks: Hooks::NONE,
 };
 
-/// Key into the type facts.
+/// The OpenAPI type name.
 pub(super) const TYPE: &str = "io.k8s.api.core.v1.Binding";
 
-/// Checks what is asked for.
+/// Validates a Binding.
 pub fn validate(binding: &Value, errors: &mut Errors) {
     let target = Path::new("target");
     let kind = text(binding, "/target/kind");
@@ -47,29 +47,29 @@ pub fn validate(binding: &Value, errors: &mut Errors) {
         errors.not_supported(&target.child("kind"), kind, &["Node", "<empty>"]);
     }
     if text(binding, "/target/name").is_empty() {
-        // Upstream numbers the value's place, not its length; an empty name is all that is refused.
+        // As upstream, only an empty name is rejected.
         errors.required(&target.child("name"), "");
     }
 }
 
-/// Why a pod cannot be bound; the words follow `Operation cannot be fulfilled on pods/binding "x": `.
+/// Why a pod cannot be bound. The message follows `Operation cannot be fulfilled on pods/binding "x": `.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BindError {
-    /// It is on its way out.
+    /// The pod is being deleted.
     #[error("pod {0} is being deleted, cannot be assigned to a host")]
     Deleting(String),
-    /// It has a node.
+    /// The pod already has a node.
     #[error("pod {0} is already assigned to node {1:?}")]
     Assigned(String, String),
-    /// Something holds it back from the schedulers.
+    /// The pod has scheduling gates.
     #[error("pod {0} has non-empty .spec.schedulingGates")]
     Gated(String),
 }
 
-/// Binds a pod to the node that the binding names, in place.
+/// Binds a pod in place to the node that the Binding names.
 ///
 /// # Errors
-/// [`BindError`], where it must not be bound.
+/// Returns a [`BindError`] if the pod cannot be bound.
 pub fn bind(pod: &mut Value, binding: &Value, now: Timestamp) -> Result<(), BindError> {
     let name = || meta::name(pod).to_owned();
     if meta::is_being_deleted(pod) {
@@ -87,7 +87,7 @@ pub fn bind(pod: &mut Value, binding: &Value, now: Timestamp) -> Result<(), Bind
         merge(pod, binding, field);
     }
     if let Some(status) = pod.get_mut("status").and_then(Value::as_object_mut) {
-        // The place kept for it elsewhere is free again.
+        // Release the capacity reserved on the nominated node.
         status.remove("nominatedNodeName");
     }
     // The kubelet adds the generation.

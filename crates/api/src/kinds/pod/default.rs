@@ -1,6 +1,6 @@
-//! What a pod leaves open, as far as type facts cannot say it. Idempotent, since it is also run on updates.
-//! Main functions: [`pod`], [`spec`]. Spec: `default` notes of
-//! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#PodSpec>.
+//! Pod defaults that the schema cannot express. They are idempotent, because they also run on updates.
+//!
+//! See the defaults in <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#PodSpec>.
 
 use serde_json::{Map, Value, json};
 
@@ -14,16 +14,16 @@ use super::{
 
 type Object = Map<String, Value>;
 
-/// A field and its value where it is open.
+/// A field name and its default value.
 type Default = (&'static str, fn() -> Value);
 
-/// Mode of files in a volume that says nothing: 0644.
+/// Default file mode in volumes.
 const FILE_MODE: i64 = 0o644;
 
-/// Seconds that a projected token is good for.
+/// Default lifetime of a projected service account token.
 const TOKEN_SECONDS: i64 = 3600;
 
-/// Fields and their values in a PodSpec.
+/// Defaults of a PodSpec.
 const SPEC: &[Default] = &[
     ("dnsPolicy", || "ClusterFirst".into()),
     ("restartPolicy", || "Always".into()),
@@ -32,7 +32,7 @@ const SPEC: &[Default] = &[
     ("terminationGracePeriodSeconds", || 30.into()),
 ];
 
-/// Fields and their values in a probe.
+/// Defaults of a probe.
 const PROBE: &[Default] = &[
     ("failureThreshold", || 3.into()),
     ("periodSeconds", || 10.into()),
@@ -40,10 +40,10 @@ const PROBE: &[Default] = &[
     ("timeoutSeconds", || 1.into()),
 ];
 
-/// Volume sources whose files have a mode.
+/// Volume sources that have a `defaultMode`.
 const WITH_MODE: &[&str] = &["configMap", "downwardAPI", "projected", "secret"];
 
-/// A whole pod: its spec, and what is not defaulted in templates.
+/// Applies the spec defaults and those that apply only to pods, not to templates.
 pub(super) fn pod(pod: &mut Value) {
     spec(pod);
     let host = is_true(pod, "/spec/hostNetwork");
@@ -60,7 +60,7 @@ pub(super) fn pod(pod: &mut Value) {
     status(pod);
 }
 
-/// The `spec` of a pod or template.
+/// Applies defaults to the `spec` of a pod or template.
 pub(super) fn spec(owner: &mut Value) {
     let Some(spec) = child(owner, "spec") else { return };
     fill(spec, SPEC);
@@ -69,7 +69,7 @@ pub(super) fn spec(owner: &mut Value) {
     each(spec, &["volumes"], volume);
 }
 
-/// Old and new name of the same field.
+/// Keeps `serviceAccountName` and its deprecated alias `serviceAccount` equal.
 fn service_account(spec: &mut Object) {
     let text = |name: &str| spec.get(name).filter(|value| value.as_str().is_some_and(|text| !text.is_empty())).cloned();
     let Some(name) = text("serviceAccountName").or_else(|| text("serviceAccount")) else { return };
@@ -103,7 +103,7 @@ fn pull_policy(image: Option<&Value>) -> &'static str {
     if is_latest(image.and_then(Value::as_str).unwrap_or_default()) { "Always" } else { "IfNotPresent" }
 }
 
-/// Whether an image is named by the tag `latest`, spelled out or not.
+/// Returns whether an image's tag is `latest`, explicitly or implicitly.
 fn is_latest(image: &str) -> bool {
     if image.is_empty() || image.contains('@') {
         return image.split('@').next().is_some_and(|named| named.ends_with(":latest"));
@@ -164,7 +164,7 @@ fn projection(source: &mut Object) {
     }
 }
 
-/// Whoever limits a resource asks for as much, unless he says otherwise.
+/// Defaults a container's requests to its limits.
 fn requests_from_limits(container: &mut Object) {
     if let Some(resources) = container.get_mut("resources").and_then(Value::as_object_mut) {
         fill_requests(resources);
@@ -184,7 +184,7 @@ fn fill_requests(resources: &mut Object) {
     }
 }
 
-/// A pod that is limited as a whole asks for what its containers ask for together, else for what it may have.
+/// If the pod has pod-level limits, defaults its pod-level requests to the containers' total, or else to those limits.
 fn pod_requests(pod: &mut Value) {
     let Some(limits) = pod.pointer("/spec/resources/limits").and_then(Value::as_object) else { return };
     if limits.is_empty() {
@@ -207,7 +207,7 @@ fn pod_requests(pod: &mut Value) {
     }
 }
 
-/// In the host's network a container's port is the host's.
+/// With host networking, `hostPort` defaults to `containerPort`.
 fn host_ports(container: &mut Object) {
     each(container, &["ports"], |port| {
         let open = port.get("hostPort").is_none_or(|known| known.as_i64() == Some(0) || known.is_null());
@@ -217,7 +217,7 @@ fn host_ports(container: &mut Object) {
     });
 }
 
-/// The single address and the list of addresses tell the same.
+/// Keeps `podIP` and `hostIP` consistent with `podIPs` and `hostIPs`.
 fn status(pod: &mut Value) {
     let Some(status) = pod.get_mut("status").and_then(Value::as_object_mut) else { return };
     for (single, list) in [("podIP", "podIPs"), ("hostIP", "hostIPs")] {
@@ -237,7 +237,7 @@ fn fill(object: &mut Object, defaults: &[Default]) {
     defaults.iter().for_each(|(name, value)| put(object, name, value));
 }
 
-/// Sets a field that is absent, null, zero or empty: Go cannot tell these apart where a field is no pointer.
+/// Sets a field that is absent, null, zero or empty. Go cannot distinguish these in a non-pointer field.
 fn put(object: &mut Object, name: &str, value: impl Fn() -> Value) {
     let open = match object.get(name) {
         None | Some(Value::Null) => true,

@@ -1,9 +1,11 @@
-//! Label keys in affinity and spreading rules become part of the rule's selector, with the new pod's own values.
-//! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/#matchlabelkeys>.
+//! Merges `matchLabelKeys` and `mismatchLabelKeys` into the selectors of affinity terms and topology spread
+//! constraints, using the new pod's label values.
+//!
+//! See <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/#matchlabelkeys>.
 
 use serde_json::{Map, Value, json};
 
-/// Rules of a spec: pointer to a list, and below each item where the rule is.
+/// Pointers to each list of rules in a spec, and to the rule within each item.
 const RULES: &[(&str, &str)] = &[
     ("/affinity/podAffinity/requiredDuringSchedulingIgnoredDuringExecution", ""),
     ("/affinity/podAffinity/preferredDuringSchedulingIgnoredDuringExecution", "/podAffinityTerm"),
@@ -12,10 +14,10 @@ const RULES: &[(&str, &str)] = &[
     ("/topologySpreadConstraints", ""),
 ];
 
-/// Fields with keys, and what they mean in a selector.
+/// The key fields and their selector operators.
 const FIELDS: &[(&str, &str)] = &[("matchLabelKeys", "In"), ("mismatchLabelKeys", "NotIn")];
 
-/// Puts keys into selectors. Done once, when a pod is made: a second time would add them again.
+/// Merges the keys into the selectors. Not idempotent, so it runs only on create.
 pub(super) fn merge(pod: &mut Value) {
     let mut labels = pod.pointer("/metadata/labels").and_then(Value::as_object).cloned().unwrap_or_default();
     // Validation rejects longer values later. They must not be copied once per key before that.
@@ -34,7 +36,7 @@ fn merge_one(rule: &mut Value, labels: &Map<String, Value>) {
         let known = keys.filter_map(|key| Some((key, labels.get(key)?)));
         added.extend(known.map(|(key, value)| json!({ "key": key, "operator": operator, "values": [value] })));
     }
-    // A rule without a selector takes no pod, whatever its keys.
+    // A rule without a selector matches no pods, regardless of its keys.
     let Some(selector) = rule.get_mut("labelSelector").and_then(Value::as_object_mut).filter(|_| !added.is_empty())
     else {
         return;

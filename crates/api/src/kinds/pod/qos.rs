@@ -1,5 +1,6 @@
-//! Quality of service: who is evicted first when a node runs short.
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/pod-qos/>.
+//! Pod quality of service (QoS) classes.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-qos/>.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +9,12 @@ use serde_json::Value;
 use super::super::read::{entries, items};
 use crate::quantity::Quantity;
 
-/// Resources that count.
+/// The resources that determine the class.
 const COUNTED: [&str; 2] = ["cpu", "memory"];
 
 type Amounts<'a> = BTreeMap<&'a str, Quantity>;
 
-/// `Guaranteed`, `Burstable` or `BestEffort`.
+/// Returns the pod's class: `Guaranteed`, `Burstable` or `BestEffort`.
 #[must_use]
 pub fn class(pod: &Value) -> &'static str {
     let whole = pod.pointer("/spec/resources");
@@ -34,7 +35,7 @@ pub fn class(pod: &Value) -> &'static str {
     }
 }
 
-/// Adds what a part asks for; how many of the resources that count it names.
+/// Adds the non-zero CPU and memory amounts of `part` to `sum`, and returns how many there were.
 fn add<'a>(sum: &mut Amounts<'a>, part: &'a Value, which: &str) -> usize {
     let mut named = 0;
     for (name, amount) in entries(part, which).filter(|(name, _)| COUNTED.contains(name)) {

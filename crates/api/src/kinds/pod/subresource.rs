@@ -1,6 +1,6 @@
-//! Parts of a pod that have a path of their own.
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#Operations>.
-//! Leaves out: what answers `log`, `exec`, `attach`, `portforward` and `proxy` (streams, in `apiserver`).
+//! Pod subresources. The API server implements the streaming ones: `log`, `exec`, `attach`, `portforward` and `proxy`.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#Operations>.
 
 use serde_json::Value;
 
@@ -12,7 +12,7 @@ use super::{
     TYPE,
 };
 
-/// All of them, sorted by name.
+/// All pod subresources, sorted by name.
 pub(super) const ALL: &[Subresource] = &[
     Subresource { name: "attach", kind: "PodAttachOptions", type_name: "", verbs: CONNECT, ..WHOLE },
     Subresource {
@@ -41,7 +41,7 @@ pub(super) const ALL: &[Subresource] = &[
     Subresource { name: "status", prepare_update: keep_status, ..WHOLE },
 ];
 
-/// Verbs of a stream.
+/// Verbs of a streaming subresource.
 const CONNECT: &[&str] = &["create", "get"];
 
 const WHOLE: Subresource = Subresource {
@@ -54,7 +54,7 @@ const WHOLE: Subresource = Subresource {
     prepare_update: |_, _| {},
 };
 
-/// Of the spec only the ephemeral containers are taken.
+/// Resets the status and all of the spec except `ephemeralContainers`.
 fn keep_ephemeral(new: &mut Value, old: &Value) {
     let wanted = new.pointer("/spec/ephemeralContainers").cloned();
     carry_over(new, old, "spec");
@@ -63,7 +63,7 @@ fn keep_ephemeral(new: &mut Value, old: &Value) {
     super::count_generation(new, old);
 }
 
-/// Of the spec only what containers ask for is taken; of status and metadata nothing.
+/// Resets everything except resources and resize policies.
 fn keep_resources(new: &mut Value, old: &Value) {
     let wanted = new.get("spec").cloned().unwrap_or_default();
     carry_over(new, old, "metadata");
@@ -84,7 +84,7 @@ fn keep_resources(new: &mut Value, old: &Value) {
     super::count_generation(new, old);
 }
 
-/// The spec stays, and so does the pod's own deletion; owners are set elsewhere.
+/// Resets the spec, the deletion timestamp and the owner references.
 fn keep_status(new: &mut Value, old: &Value) {
     carry_over(new, old, "spec");
     for field in ["deletionTimestamp", "ownerReferences"] {

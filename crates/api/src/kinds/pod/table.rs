@@ -1,5 +1,6 @@
-//! What `kubectl get pods` prints. Main type: [`Summary`].
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/> and kubectl's output.
+//! The Table columns that `kubectl get pods` prints.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>.
 
 use std::collections::BTreeSet;
 
@@ -15,31 +16,31 @@ use crate::{condition, meta};
 
 pub(super) const COLUMNS: &[Column] = &[
     NAME,
-    Column::text("Ready", "Containers that are ready, of all.", 0, |pod, _| {
+    Column::text("Ready", "Ready containers out of the total.", 0, |pod, _| {
         let summary = Summary::of(pod);
         format!("{}/{}", summary.ready, summary.total).into()
     }),
-    Column::text("Status", "What it is doing, or why it is not.", 0, |pod, _| Summary::of(pod).reason.into()),
+    Column::text("Status", "The aggregate status of the pod's containers.", 0, |pod, _| Summary::of(pod).reason.into()),
     Column::text(
         "Restarts",
-        "Times that containers were started again, and when the last one ended.",
+        "The number of container restarts, and the time since the last one.",
         0,
         |pod, now| Summary::of(pod).restarts(now).into(),
     ),
     AGE,
-    Column::text("IP", "First address.", 1, |pod, _| or_none(text(pod, "/status/podIPs/0/ip"))),
-    Column::text("Node", "Where it runs.", 1, |pod, _| or_none(text(pod, "/spec/nodeName"))),
-    Column::text("Nominated Node", "Where room is being made for it.", 1, |pod, _| {
+    Column::text("IP", "The pod's primary IP address.", 1, |pod, _| or_none(text(pod, "/status/podIPs/0/ip"))),
+    Column::text("Node", "The node that the pod is assigned to.", 1, |pod, _| or_none(text(pod, "/spec/nodeName"))),
+    Column::text("Nominated Node", "The node on which preemption is making room for the pod.", 1, |pod, _| {
         or_none(text(pod, "/status/nominatedNodeName"))
     }),
-    Column::text("Readiness Gates", "Gates that are open, of all.", 1, |pod, _| gates(pod).into()),
+    Column::text("Readiness Gates", "Satisfied readiness gates out of the total.", 1, |pod, _| gates(pod).into()),
 ];
 
 fn or_none(value: &str) -> Value {
     if value.is_empty() { NONE } else { value }.into()
 }
 
-/// A pod in a line.
+/// The values of a pod's Ready, Status and Restarts cells.
 #[derive(Debug)]
 struct Summary {
     ready: usize,
@@ -49,7 +50,7 @@ struct Summary {
     last: Option<Timestamp>,
 }
 
-/// Restarts of some containers, and when the last one ended.
+/// The restart count of a set of containers, and their latest termination time.
 #[derive(Clone, Copy, Debug, Default)]
 struct Restarts {
     count: i64,
@@ -86,7 +87,8 @@ impl Summary {
         summary
     }
 
-    /// Looks at init containers up to the first that has not done its part. Restarts of all of them, and of sidecars alone.
+    /// Processes init containers up to the first that has not completed or, for a sidecar, started. Returns the
+    /// restarts of all of them and of the sidecars only.
     fn initialize(&mut self, pod: &Value, init: &[Value]) -> (Restarts, Restarts) {
         let (mut all, mut of_sidecars) = (Restarts::default(), Restarts::default());
         let sidecars: BTreeSet<&str> =
@@ -116,7 +118,7 @@ impl Summary {
         (all, of_sidecars)
     }
 
-    /// Looks at the containers, the last one first: the first one that has something to say wins.
+    /// Processes the containers in reverse, so that the first container with a reason determines the status.
     fn run(&mut self, pod: &Value, restarts: &mut Restarts) {
         let mut running = false;
         for status in items(pod, "/status/containerStatuses").iter().rev() {
@@ -157,7 +159,7 @@ impl Summary {
     }
 }
 
-/// The phase, unless something says more.
+/// Returns the phase, unless there is a more specific reason.
 fn phase(pod: &Value) -> String {
     if condition::of(pod, "PodScheduled").is_some_and(|one| text(one, "/reason") == "SchedulingGated") {
         return "SchedulingGated".to_owned();

@@ -1,5 +1,6 @@
-//! What workload kinds share with pods: defaults and checks of a PodTemplateSpec.
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-template-v1/#PodTemplateSpec>.
+//! Defaults and validation of a PodTemplateSpec, shared by the workload kinds.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-template-v1/#PodTemplateSpec>.
 
 use serde_json::Value;
 
@@ -8,13 +9,13 @@ use crate::{
     object_meta,
 };
 
-/// Fills in what a PodTemplateSpec leaves open. Type facts have been applied. Doing it again changes nothing.
+/// Applies defaults to a PodTemplateSpec whose schema defaults are already applied. Idempotent.
 pub fn default(template: &mut Value) {
     super::default::spec(template);
 }
 
-/// Checks a PodTemplateSpec that lies at `path`, such as `spec.template`. What the owner demands beside it
-/// (labels that its selector takes, which `restartPolicy`) is for the owner to check.
+/// Validates a PodTemplateSpec at `path`, such as `spec.template`. The owning kind checks its own requirements, such as
+/// the selector and `restartPolicy`.
 pub fn validate(template: &Value, path: &Path<'_>, errors: &mut Errors) {
     let map = |name: &str| template.pointer(&format!("/metadata/{name}")).and_then(Value::as_object);
     object_meta::check_labels(map("labels"), &path.child("labels"), errors);

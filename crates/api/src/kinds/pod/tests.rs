@@ -1,11 +1,11 @@
-//! Defaults, quality of service, binding and what kubectl prints.
+//! Tests of pod defaults, QoS classes, binding and Table cells.
 
 use serde_json::json;
 
 use super::*;
 use crate::facts;
 
-/// A defaulted pod with this spec and status.
+/// Applies all defaults to a pod.
 pub(super) fn made(mut pod: Value) -> Value {
     crate::default::apply(&mut pod, facts::ty(TYPE).expect("built in"));
     (POD.hooks.default)(&mut pod);
@@ -19,7 +19,7 @@ fn container(extra: &Value) -> Value {
 }
 
 #[test]
-fn a_pod_is_filled_in_as_upstream_does() {
+fn defaults_match_upstream() {
     let pod = made(json!({ "metadata": { "name": "p" }, "spec": { "containers": [container(&json!({}))] } }));
     let expect = json!({
         "containers": [{
@@ -33,7 +33,7 @@ fn a_pod_is_filled_in_as_upstream_does() {
     assert_eq!(made(pod.clone()), pod);
 }
 
-/// `pointer` of a pod with these fields in its first container, or in its spec, is `expect` once it is filled in.
+/// Asserts the defaulted value at `pointer` for a pod with these container and spec fields.
 fn check(in_container: Value, in_spec: Value, pointer: &str, expect: Value) {
     let mut spec = json!({ "containers": [container(&in_container)] });
     crate::patch::merge(&mut spec, in_spec.to_string().as_bytes()).expect("a patch");
@@ -43,7 +43,7 @@ fn check(in_container: Value, in_spec: Value, pointer: &str, expect: Value) {
 }
 
 #[test]
-fn the_tag_says_when_to_pull() {
+fn pull_policy_depends_on_tag() {
     let policy = |image: &str, expect: &str| {
         check(json!({ "image": image }), json!({}), "/spec/containers/0/imagePullPolicy", expect.into());
     };
@@ -57,7 +57,7 @@ fn the_tag_says_when_to_pull() {
 }
 
 #[test]
-fn parts_of_containers_and_volumes_are_filled_in() {
+fn defaults_containers_and_volumes() {
     let first = "/spec/containers/0";
     let probe = json!({ "failureThreshold": 3, "httpGet": { "path": "/", "port": 80, "scheme": "HTTP" }, "periodSeconds": 10, "successThreshold": 1, "timeoutSeconds": 1 });
     check(
@@ -113,7 +113,7 @@ fn parts_of_containers_and_volumes_are_filled_in() {
 }
 
 #[test]
-fn keys_become_part_of_the_selector_of_a_new_pod() {
+fn merges_label_keys_into_selectors_on_create() {
     let rule = |fields: Value| {
         let mut rule = json!({ "topologyKey": "z", "labelSelector": {} });
         crate::patch::merge(&mut rule, fields.to_string().as_bytes()).expect("a patch");
@@ -140,7 +140,7 @@ fn keys_become_part_of_the_selector_of_a_new_pod() {
 }
 
 #[test]
-fn a_template_keeps_open_what_is_decided_for_each_pod() {
+fn template_omits_pod_only_defaults() {
     let mut template = json!({ "spec": { "hostNetwork": true, "containers": [container(&json!({
         "ports": [{ "containerPort": 80 }], "resources": { "limits": { "cpu": "1" } } }))] } });
     template::default(&mut template);
@@ -152,7 +152,7 @@ fn a_template_keeps_open_what_is_decided_for_each_pod() {
 }
 
 #[test]
-fn addresses_of_a_status_tell_the_same() {
+fn status_ips_are_consistent() {
     let check = |status: Value, expect: Value| {
         let mut pod = json!({ "status": status });
         default::pod(&mut pod);
@@ -166,7 +166,7 @@ fn addresses_of_a_status_tell_the_same() {
 }
 
 #[test]
-fn the_class_follows_from_what_is_asked_for() {
+fn computes_qos_class() {
     let check = |containers: Value, expect: &str| {
         let pod = made(json!({ "spec": { "containers": containers } }));
         assert_eq!(qos::class(&pod), expect, "{pod}");
@@ -188,17 +188,17 @@ fn the_class_follows_from_what_is_asked_for() {
 }
 
 #[test]
-fn only_a_free_pod_is_bound() {
+fn binds_only_unassigned_pod() {
     let now: Timestamp = "2026-01-01T00:00:00Z".parse().expect("a time");
     let binding = json!({ "metadata": { "annotations": { "a": "1" } }, "target": { "kind": "Node", "name": "n" } });
     let mut pod = json!({ "metadata": { "name": "p" }, "spec": {}, "status": { "nominatedNodeName": "m" } });
-    binding::bind(&mut pod, &binding, now).expect("it is free");
+    binding::bind(&mut pod, &binding, now).expect("the pod is unassigned");
     assert_eq!(pod["spec"]["nodeName"], "n");
     assert_eq!(pod["metadata"]["annotations"], json!({ "a": "1" }));
     let scheduled = json!({ "type": "PodScheduled", "status": "True", "lastTransitionTime": "2026-01-01T00:00:00Z" });
     assert_eq!(pod["status"], json!({ "conditions": [scheduled] }));
     let check = |mut pod: Value, expect: &str| {
-        let why = binding::bind(&mut pod, &binding, now).expect_err("it is not free").to_string();
+        let why = binding::bind(&mut pod, &binding, now).expect_err("the pod is already assigned").to_string();
         assert_eq!(why, expect);
     };
     check(pod, r#"pod p is already assigned to node "n""#);
@@ -208,7 +208,7 @@ fn only_a_free_pod_is_bound() {
     check(gated, "pod p has non-empty .spec.schedulingGates");
 }
 
-/// Ready, status and restarts of a pod as printed at midnight.
+/// Asserts a pod's Ready, Status and Restarts cells at a fixed time.
 fn printed(pod: Value, expect: [&str; 3]) {
     let now: Timestamp = "2026-01-01T00:00:00Z".parse().expect("a time");
     let cells: Vec<Value> = table::COLUMNS[1..4].iter().map(|column| (column.cell)(&pod, now)).collect();
@@ -216,7 +216,7 @@ fn printed(pod: Value, expect: [&str; 3]) {
 }
 
 #[test]
-fn kubectl_prints_what_a_pod_is_doing() {
+fn table_shows_pod_status() {
     let spec = json!({ "containers": [{ "name": "a" }, { "name": "b" }] });
     let status = |status: Value| json!({ "metadata": {}, "spec": spec, "status": status });
     printed(status(json!({ "phase": "Pending" })), ["0/2", "Pending", "0"]);
@@ -268,7 +268,7 @@ fn kubectl_prints_what_a_pod_is_doing() {
 }
 
 #[test]
-fn kubectl_prints_how_far_initialization_is() {
+fn table_shows_init_progress() {
     let spec = json!({
         "initContainers": [{ "name": "i" }, { "name": "s", "restartPolicy": "Always" }], "containers": [{ "name": "a" }],
     });
@@ -305,7 +305,7 @@ fn kubectl_prints_how_far_initialization_is() {
 }
 
 #[test]
-fn wide_output_tells_where_it_runs() {
+fn wide_table_shows_ip_and_node() {
     let now: Timestamp = "2026-01-01T00:00:00Z".parse().expect("a time");
     let check = |pod: Value, expect: [&str; 4]| {
         let cells: Vec<Value> = table::COLUMNS[5..].iter().map(|column| (column.cell)(&pod, now)).collect();

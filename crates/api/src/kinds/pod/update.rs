@@ -1,5 +1,6 @@
-//! What of a pod may change, and through which part. Main functions: [`spec`], [`part`].
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/#pod-update-and-replacement>,
+//! Validation of updates to pods and their subresources.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/#pod-update-and-replacement> and
 //! <https://kubernetes.io/docs/tasks/configure-pod-container/resize-container-resources/>.
 
 use std::collections::HashSet;
@@ -20,16 +21,16 @@ mod status;
 
 const SPEC: Path<'static> = Path::new("spec");
 
-/// What users may change, as upstream tells them.
+/// The mutable fields, as upstream's error message lists them.
 const CHANGEABLE: &str = "`spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
-/// Lists of containers whose images may change.
+/// The container lists whose images may change.
 const CONTAINERS: [&str; 2] = ["containers", "initContainers"];
 
-/// Differences that a message names.
+/// Maximum number of differences shown in a message.
 const DIFFERENCES_MAX: usize = 16;
 
-/// A change of the pod itself.
+/// Validates an update of the main resource.
 pub(super) fn spec(new: &Value, old: &Value, errors: &mut Errors) {
     annotations(new, old, errors);
     for list in CONTAINERS {
@@ -50,7 +51,7 @@ pub(super) fn spec(new: &Value, old: &Value, errors: &mut Errors) {
     }
 }
 
-/// A change that came through a part.
+/// Validates an update through the subresource `part`.
 pub(super) fn part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
     match part {
         "status" => status::check(new, old, errors),
@@ -60,7 +61,7 @@ pub(super) fn part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
     }
 }
 
-/// Annotations that bind a pod to where it came from.
+/// Checks that the mirror pod annotation is not added, removed or changed.
 fn annotations(new: &Value, old: &Value, errors: &mut Errors) {
     let path = Path::new("metadata");
     let path = path.child("annotations");
@@ -83,7 +84,7 @@ fn same_containers(new: &Value, old: &Value, list: &str, errors: &mut Errors) ->
     now == before
 }
 
-/// It may be set, and become shorter.
+/// `activeDeadlineSeconds` may be set or reduced. Returns whether to continue validating.
 fn deadline(new: &Value, old: &Value, errors: &mut Errors) -> bool {
     let path = SPEC.child("activeDeadlineSeconds");
     let seconds = |pod: &Value| pod.pointer("/spec/activeDeadlineSeconds").and_then(Value::as_i64);
@@ -129,7 +130,7 @@ fn gates(new: &Value, old: &Value, errors: &mut Errors) {
     }
 }
 
-/// The new pod with everything that may change put back.
+/// Returns the new pod with all mutable fields reset to their old values.
 fn munged(new: &Value, old: &Value, errors: &mut Errors) -> Value {
     let mut munged = json!({ "spec": new.get("spec").cloned().unwrap_or_default() });
     for list in CONTAINERS {
@@ -159,7 +160,7 @@ fn put_back(new: &mut Value, old: &Value, field: &str) {
     super::super::read::carry_over(new, old, field);
 }
 
-/// While a pod is held back from the schedulers, where it may run can become narrower.
+/// While a pod has scheduling gates, its node selector and node affinity may become stricter.
 fn narrowed(spec: &mut Value, before: &Value, errors: &mut Errors) {
     let empty = json!({});
     let selector = spec.get("nodeSelector").unwrap_or(&empty);
@@ -204,7 +205,7 @@ fn node_affinity(spec: &Value, before: &Value, errors: &mut Errors) {
     }
 }
 
-/// Ephemeral containers come; they neither go nor change.
+/// Ephemeral containers may be added, but not removed or changed.
 fn ephemeral(new: &Value, old: &Value, errors: &mut Errors) {
     annotations(new, old, errors);
     if meta::annotation(old, validate::MIRROR).is_some() {
@@ -225,7 +226,7 @@ fn ephemeral(new: &Value, old: &Value, errors: &mut Errors) {
     }
 }
 
-/// What differs, a line for each side of each place.
+/// Formats a diff with a `-` and a `+` line for each changed field.
 pub(in crate::kinds) fn difference(old: &Value, new: &Value) -> String {
     let mut lines = Vec::new();
     compare(old, new, &mut String::new(), &mut lines);
@@ -236,7 +237,7 @@ pub(in crate::kinds) fn difference(old: &Value, new: &Value) -> String {
     lines.join("\n")
 }
 
-/// Depth is bounded by the parser.
+/// Collects diff lines recursively. The parser bounds the depth.
 fn compare(old: &Value, new: &Value, place: &mut String, lines: &mut Vec<String>) {
     if lines.len() > 2 * DIFFERENCES_MAX {
         return;

@@ -1,8 +1,7 @@
-//! What a pod may be. Main functions: [`pod`], [`spec`]. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/>; paths and words are upstream's.
+//! Validation of pods and pod specs, with upstream's field paths and messages.
 //!
-//! Its parts: `container` (all three sorts), `env`, `mount`, `probe`, `remote`, `resources`, `scheduling`, `security`, `volume`,
-//! `words`. Leaves out what a Windows pod may not have, and deprecated annotations for seccomp and AppArmor.
+//! The restrictions on Windows pods and the deprecated seccomp and AppArmor annotations are not validated. See
+//! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/>.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,39 +29,39 @@ use scheduling::tolerations;
 pub(in crate::kinds) use words::qualified;
 pub(super) use words::{address, subdomain};
 
-/// What the parts of a spec need to know of the whole.
+/// Pod-wide context for validating parts of a spec.
 struct Scope<'a> {
     spec: &'a Value,
-    /// The pod around it; none in a template.
+    /// The pod, or `None` in a template.
     pod: Option<&'a Value>,
-    /// Sound volumes.
+    /// The valid volumes, by name.
     volumes: BTreeMap<&'a str, &'a Value>,
     /// The names in `resourceClaims`.
     claims: BTreeSet<&'a str>,
-    /// Seconds its containers have to end.
+    /// `terminationGracePeriodSeconds`.
     grace: Option<i64>,
 }
 
-/// Annotation that makes a pod the image of one that a node runs by itself: it names the uid by which its node knows that.
+/// The annotation that marks a mirror pod. Its value is the static pod's UID on its node.
 pub const MIRROR: &str = "kubernetes.io/config.mirror";
 
-/// Annotation that says which pod of a set is dispensable.
+/// The annotation that ranks the pods of a ReplicaSet for scale-down.
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
 const POLICIES: &[&str] = &["Always", "OnFailure", "Never"];
 
 const DNS_POLICIES: &[&str] = &["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"];
 
-/// Name servers that a resolver looks at.
+/// Maximum number of nameservers.
 const NAMESERVERS_MAX: usize = 3;
 
-/// Domains that a resolver tries.
+/// Maximum number of search domains.
 const SEARCHES_MAX: usize = 32;
 
-/// Characters of all of these, with spaces between.
+/// Maximum length of the space-separated search list.
 const SEARCH_CHARACTERS_MAX: usize = 2048;
 
-/// A whole pod.
+/// Validates a pod.
 pub(super) fn pod(pod: &Value, errors: &mut Errors) {
     annotations(pod, &Path::new("metadata").child("annotations"), errors);
     let (path, none) = (Path::new("spec"), Value::Null);
@@ -79,7 +78,7 @@ pub(super) fn pod(pod: &Value, errors: &mut Errors) {
     }
 }
 
-/// What only a new pod may not have.
+/// Runs the checks that apply only on create.
 pub(super) fn new(pod: &Value, errors: &mut Errors) {
     let path = Path::new("spec");
     if pod.pointer("/spec/ephemeralContainers").is_some() {
@@ -90,7 +89,7 @@ pub(super) fn new(pod: &Value, errors: &mut Errors) {
     }
 }
 
-/// Annotations of a pod or a template that mean something.
+/// Validates the well-known annotations of a pod or template.
 pub(super) fn annotations(owner: &Value, path: &Path<'_>, errors: &mut Errors) {
     if let Some(value) = meta::annotation(owner, MIRROR).filter(|_| text(owner, "/spec/nodeName").is_empty()) {
         errors.invalid(&path.key(MIRROR), value, "must set spec.nodeName if mirror pod annotation is set");
@@ -101,7 +100,7 @@ pub(super) fn annotations(owner: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// `007`, `-0`: no number as it is written back.
+/// Returns whether a number is not in canonical form, such as `007` or `-0`.
 fn is_padded(text: &str) -> bool {
     let digits = text.strip_prefix('-').unwrap_or(text);
     (digits.len() > 1 && digits.starts_with('0')) || text == "-0"
@@ -120,7 +119,7 @@ fn no_tokens(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// The spec of a pod, or of a template where `pod` is none.
+/// Validates the spec of a pod, or of a template if `pod` is `None`.
 pub(super) fn spec(spec: &Value, pod: Option<&Value>, path: &Path<'_>, errors: &mut Errors) {
     let grace = spec.get("terminationGracePeriodSeconds").and_then(Value::as_i64);
     if grace.is_none() {
@@ -147,7 +146,7 @@ pub(super) fn spec(spec: &Value, pod: Option<&Value>, path: &Path<'_>, errors: &
     rest(spec, path, errors);
 }
 
-/// Fields that hold a name: pointer, and whether dots are fine.
+/// Fields that hold a name, and whether it is a DNS subdomain rather than a label.
 const NAMES: &[(&str, bool)] = &[
     ("serviceAccountName", true),
     ("nodeName", true),
@@ -189,7 +188,7 @@ fn rest(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// In the host's network the port is the host's; a template may leave that open.
+/// With host networking, `hostPort` must equal `containerPort`. A template may leave it unset.
 fn host_ports(scope: &Scope<'_>, path: &Path<'_>, errors: &mut Errors) {
     if !is_true(scope.spec, "/hostNetwork") {
         return;
@@ -253,7 +252,7 @@ fn searches(searches: &[Value], path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// A subdomain whose labels may have underscores, also in front.
+/// Validates a search domain: a DNS subdomain whose labels may contain or start with underscores.
 fn search(domain: &str, path: &Path<'_>, errors: &mut Errors) {
     const WHY: &str = r"a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '_', '-' or '.', and must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is '_?[a-z0-9]([-_a-z0-9]*[a-z0-9])?(\._?[a-z0-9]([-_a-z0-9]*[a-z0-9])?)*')";
     let edge = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
@@ -299,7 +298,7 @@ fn host_aliases(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
 #[cfg(test)]
 mod tests;
 
-/// These fields have something in them.
+/// Reports each of `fields` that is missing or empty.
 pub(in crate::kinds) fn required(source: &Value, fields: &[&str], path: &Path<'_>, errors: &mut Errors) {
     let empty = |field: &&&str| match source.get(**field) {
         Some(Value::String(text)) => text.is_empty(),

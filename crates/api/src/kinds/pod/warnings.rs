@@ -1,5 +1,7 @@
-//! What is let pass and yet is hardly meant. Main functions: [`pod`], [`template`]; the words and their order are upstream's. Spec:
-//! <https://kubernetes.io/docs/reference/using-api/api-concepts/#warnings>.
+//! Warnings about pods and pod templates that are valid but probably mistaken. The messages and their order match
+//! upstream.
+//!
+//! See <https://kubernetes.io/docs/reference/using-api/api-concepts/#warnings>.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +13,11 @@ use crate::{address, field::Path, meta, names, quantity::Quantity};
 mod containers;
 mod volumes;
 
-/// Warnings about one pod or template. Those about pairs of items would otherwise be quadratic in number.
+/// Maximum number of warnings for one pod or template. Warnings about pairs of items could otherwise grow
+/// quadratically.
 const WARNINGS_MAX: usize = 100;
 
-/// Labels of nodes that have other names now.
+/// Deprecated node labels: old name, version of deprecation, and replacement.
 pub(in crate::kinds) const RENAMED: &[(&str, &str, &str)] = &[
     ("beta.kubernetes.io/arch", "v1.14", "kubernetes.io/arch"),
     ("beta.kubernetes.io/os", "v1.14", "kubernetes.io/os"),
@@ -23,7 +26,7 @@ pub(in crate::kinds) const RENAMED: &[(&str, &str, &str)] = &[
     ("failure-domain.beta.kubernetes.io/zone", "v1.17", "topology.kubernetes.io/zone"),
 ];
 
-/// Annotations that do nothing any more, and what does.
+/// Non-functional annotations and their warnings.
 const GONE: &[(&str, &str)] = &[
     (
         "scheduler.alpha.kubernetes.io/critical-pod",
@@ -33,16 +36,16 @@ const GONE: &[(&str, &str)] = &[
     ("security.alpha.kubernetes.io/unsafe-sysctls", r#"non-functional in v1.11+; use the "sysctls" field instead"#),
 ];
 
-/// Annotation that became `seccompProfile` of a pod.
+/// The annotation replaced by the pod's `seccompProfile`.
 const SECCOMP: &str = "seccomp.security.alpha.kubernetes.io/pod";
 
-/// What is said of annotations for which there is `seccompProfile`.
+/// The warning for seccomp annotations.
 const SECCOMP_GONE: &str = r#"non-functional in v1.27+; use the "seccompProfile" field instead"#;
 
-/// Resources that come in whole bytes.
+/// Resources measured in whole bytes.
 const BYTES: &[&str] = &["memory", "ephemeral-storage"];
 
-/// Warnings of a new pod.
+/// Returns the warnings for a new pod.
 #[must_use]
 pub fn pod(pod: &Value) -> Vec<String> {
     let mut told = Vec::new();
@@ -55,12 +58,12 @@ pub fn pod(pod: &Value) -> Vec<String> {
     told
 }
 
-/// Warnings of a template of pods that lies at `path`.
+/// Adds the warnings for a pod template at `path`.
 pub fn template(template: &Value, path: &Path<'_>, told: &mut Vec<String>) {
     Place { metadata: format!("{path}.metadata"), spec: format!("{path}.spec"), template: true }.tell(template, told);
 }
 
-/// Where a pod is described.
+/// The field paths of a pod's or template's metadata and spec.
 struct Place {
     metadata: String,
     spec: String,
@@ -143,13 +146,14 @@ impl Place {
     }
 }
 
-/// That a label of nodes has another name now.
+/// Returns a warning if a node label is deprecated.
 fn renamed(label: &str) -> Option<String> {
     let (_, since, now) = RENAMED.iter().find(|(old, ..)| *old == label)?;
     Some(format!("deprecated since {since}; use {now:?} instead"))
 }
 
-/// `values`: they are looked at too, since nothing refuses them here.
+/// Warns about a node selector term. With `values`, also warns about invalid label values, which validation accepts in
+/// preferred terms.
 fn node_term(term: &Value, at: &str, values: bool, told: &mut Vec<String>) {
     for (index, one) in items(term, "/matchExpressions").iter().enumerate() {
         let (at, key) = (format!("{at}.matchExpressions[{index}]"), text(one, "/key"));
@@ -180,7 +184,7 @@ fn twice(spec: &Value, path: &str, (list, field): (&str, &str), told: &mut Vec<S
     }
 }
 
-/// Tells of parts of bytes among amounts.
+/// Warns about fractional byte quantities.
 fn fractions(amounts: &Value, field: &str, path: &str, told: &mut Vec<String>) {
     for name in BYTES {
         let amount = amounts.get(field).and_then(|amounts| amounts.get(*name));

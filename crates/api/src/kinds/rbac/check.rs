@@ -1,4 +1,4 @@
-//! Defaults and rules of roles and bindings.
+//! Defaults and validation of roles and bindings.
 
 use serde_json::Value;
 

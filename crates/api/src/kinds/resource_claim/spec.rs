@@ -1,5 +1,6 @@
-//! Whether what a claim asks for can be asked for. Main function: [`spec`].
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/resource-claim-v1/>.
+//! Validation of a ResourceClaim's spec.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/resource-claim-v1/>.
 
 use std::collections::BTreeSet;
 
@@ -16,10 +17,10 @@ use crate::{
 
 const MODES: &[&str] = &["All", "ExactCount"];
 
-/// Most alternatives of a request.
+/// Maximum number of subrequests in `firstAvailable`.
 const ALTERNATIVES_MAX: usize = 8;
 
-/// Names of requests, and of their alternatives after a slash.
+/// The names of requests, and of subrequests as `<request>/<subrequest>`.
 pub(super) type Names = BTreeSet<String>;
 
 pub(super) fn spec(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
@@ -36,7 +37,7 @@ pub(super) fn spec(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     all.iter().take(LIST_MAX).enumerate().for_each(|(index, one)| meant(one, &known, &path.index(index), errors));
 }
 
-/// What requests of a claim can be called.
+/// Returns the names by which a claim's requests can be referenced.
 pub(super) fn names_of(spec: &Value) -> Names {
     let mut known = Names::new();
     for one in items(spec, "/devices/requests") {
@@ -47,7 +48,7 @@ pub(super) fn names_of(spec: &Value) -> Names {
     known
 }
 
-/// Whether what is named are requests of the claim.
+/// Checks that the `requests` of a constraint or configuration are unique requests of the claim.
 pub(super) fn meant(of: &Value, known: &Names, path: &Path<'_>, errors: &mut Errors) {
     let path = path.child("requests");
     let all = bounded(items(of, "/requests"), LIST_MAX, &path, errors);
@@ -57,7 +58,7 @@ pub(super) fn meant(of: &Value, known: &Names, path: &Path<'_>, errors: &mut Err
     distinct(all.iter().filter_map(Value::as_str), &path, errors);
 }
 
-/// The name of a request or of an alternative.
+/// Validates a reference to a request or subrequest.
 pub(super) fn reference(name: &str, known: &Names, path: &Path<'_>, errors: &mut Errors) {
     const WHY: &str =
         "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";

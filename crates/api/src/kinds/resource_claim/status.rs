@@ -1,5 +1,6 @@
-//! What may be said of a claim: its devices, who has them, and what drivers tell. Main function: [`validate`].
-//! Spec: `status` of <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/resource-claim-v1/>.
+//! Validation of a ResourceClaim's status: the allocation, its consumers, and device status reported by drivers.
+//!
+//! See `status` in <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/resource-claim-v1/>.
 
 use std::collections::BTreeSet;
 
@@ -16,12 +17,12 @@ use crate::{
     meta,
 };
 
-/// Pods that may have a claim at a time.
+/// Maximum number of entries in `reservedFor`.
 const USERS_MAX: usize = 256;
 
 const SOURCES: &[&str] = &["FromClaim", "FromClass"];
 
-/// Driver, pool, device, and which share of it.
+/// Driver, pool, device and share ID.
 type Id<'a> = [&'a str; 4];
 
 fn id(of: &Value) -> Id<'_> {
@@ -32,7 +33,7 @@ fn allocated(claim: &Value) -> BTreeSet<Id<'_>> {
     items(claim, "/status/allocation/devices/results").iter().map(id).collect()
 }
 
-/// What drivers told of devices goes together with them.
+/// Removes the status entries of devices that are no longer allocated.
 pub(super) fn drop_devices(new: &mut Value, old: &Value) {
     let (before, now) = (allocated(old), allocated(new));
     let gone: BTreeSet<Id<'_>> = before.difference(&now).copied().collect();
@@ -97,7 +98,7 @@ fn device(one: &Value, known: &BTreeSet<Id<'_>>, path: &Path<'_>, errors: &mut E
     }
 }
 
-/// Whose a device is, and what it is called there.
+/// Validates the driver, pool and name of a device.
 fn place(of: &Value, path: &Path<'_>, errors: &mut Errors) {
     driver(text(of, "/driver"), &path.child("driver"), errors);
     pool(text(of, "/pool"), &path.child("pool"), errors);
@@ -116,7 +117,7 @@ fn allocation(allocation: &Value, known: &Names, path: &Path<'_>, errors: &mut E
         tolerations(items(one, "/tolerations"), &path.child("tolerations"), errors);
     }
     let (list, all) = (devices.child("config"), items(allocation, "/devices/config"));
-    // Those of classes, and those of the claim.
+    // Configurations come from both the classes and the claim.
     configs(all, 2 * LIST_MAX, &list, errors);
     for (index, one) in all.iter().enumerate() {
         let path = list.index(index);

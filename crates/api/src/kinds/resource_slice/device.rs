@@ -1,5 +1,6 @@
-//! One device of a slice. Main function: [`validate`].
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/resource-slice-v1/>.
+//! Validation of one device in a ResourceSlice.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/resource-slice-v1/>.
 
 use std::sync::LazyLock;
 
@@ -15,30 +16,30 @@ use crate::{
     },
 };
 
-/// Attributes and capacities of a device together.
+/// Maximum combined number of attributes and capacities.
 const ATTRIBUTES_MAX: usize = 32;
 
-/// Bytes of an attribute's value.
+/// Maximum length of an attribute value.
 const VALUE_MAX: usize = 64;
 
 const TAINTS_MAX: usize = 16;
 
-/// Sets of which a device consumes counters.
+/// Maximum number of counter sets that a device consumes from.
 const CONSUMED_MAX: usize = 2;
 
-/// Counters of a set.
+/// Maximum number of counters in a set.
 const COUNTERS_MAX: usize = 32;
 
-/// A version as semver.org has it.
+/// Matches a semantic version (semver.org).
 static VERSION: LazyLock<Regex> = LazyLock::new(|| {
     let number = r"(0|[1-9]\d*)";
     let before = r"(0|[1-9]\d*|\d*[a-zA-Z-][0-9a-zA-Z-]*)";
     let build = "[0-9a-zA-Z-]+";
     let text = format!(r"^{number}\.{number}\.{number}(-{before}(\.{before})*)?(\+{build}(\.{build})*)?$");
-    Regex::new(&text).expect("it is one")
+    Regex::new(&text).expect("a valid regular expression")
 });
 
-/// `each`: devices of the slice say by themselves where they are.
+/// Validates a device. `per_device` is the slice's `perDeviceNodeSelection`.
 pub(super) fn validate(device: &Value, each: bool, path: &Path<'_>, errors: &mut Errors) {
     label(text(device, "/name"), &path.child("name"), errors);
     let (attributes, capacity) = (path.child("attributes"), path.child("capacity"));
@@ -99,7 +100,7 @@ fn attribute(value: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// Counters of a set, whose name is in this field.
+/// Validates a counter set whose name is in `field`.
 pub(super) fn counters(set: &Value, field: &str, path: &Path<'_>, errors: &mut Errors) {
     match set[field].as_str().unwrap_or_default() {
         "" => errors.required(&path.child(field), ""),

@@ -1,5 +1,6 @@
-//! How much of a device may be asked for at once. Main function: [`validate`].
-//! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#consumable-capacity>.
+//! Validation of a device capacity's `requestPolicy`.
+//!
+//! See <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#consumable-capacity>.
 
 use serde_json::Value;
 
@@ -9,10 +10,10 @@ use crate::{
     quantity::Quantity,
 };
 
-/// Most amounts to choose from.
+/// Maximum number of `validValues`.
 const VALUES_MAX: usize = 10;
 
-/// A capacity; `is_shared`: several claims may have the device at once.
+/// Validates a capacity. `is_shared` is the device's `allowMultipleAllocations`.
 pub(super) fn validate(capacity: &Value, is_shared: bool, path: &Path<'_>, errors: &mut Errors) {
     let (path, Some(policy)) = (path.child("requestPolicy"), capacity.get("requestPolicy")) else { return };
     if !is_shared {

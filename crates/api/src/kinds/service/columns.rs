@@ -1,4 +1,4 @@
-//! Columns of a Service's Table. Spec: what `kubectl get services` prints.
+//! The Table columns that `kubectl get services` prints.
 
 use serde_json::Value;
 
@@ -8,15 +8,14 @@ use crate::kinds::{
     read::{items, text},
 };
 
-/// What is shown where a load balancer has not been given an address yet.
+/// The cell for a load balancer that has no address yet.
 const PENDING: &str = "<pending>";
 
-/// All of them.
 pub(super) const COLUMNS: &[Column] = &[
     NAME,
-    Column::text("Type", "How it is exposed.", 0, |service, _| text(service, "/spec/type").into()),
-    Column::text("Cluster-IP", "First address within the cluster.", 0, |service, _| cluster_ip(service).into()),
-    Column::text("External-IP", "Addresses outside of the cluster.", 0, |service, _| external_ip(service).into()),
+    Column::text("Type", "The type of the Service.", 0, |service, _| text(service, "/spec/type").into()),
+    Column::text("Cluster-IP", "The primary cluster IP.", 0, |service, _| cluster_ip(service).into()),
+    Column::text("External-IP", "The external addresses.", 0, |service, _| external_ip(service).into()),
     Column::text("Port(s)", "Ports, with node ports after a colon.", 0, |service, _| ports(service).into()),
     AGE,
     Column::text("Selector", "Labels of its pods.", 1, |service, _| pairs(service, "/spec/selector").into()),

@@ -1,14 +1,14 @@
-//! Defaults of a Service that depend on its other fields. Main function: [`default`].
+//! Service defaults that depend on other fields.
 
 use serde_json::{Map, Value, json};
 
 use super::fields::{is_external, service_type};
 use crate::kinds::read::{items, text};
 
-/// Seconds for which a client stays with its endpoint.
+/// Default timeout of `ClientIP` session affinity.
 const AFFINITY_SECONDS: i64 = 10_800;
 
-/// Fills them in.
+/// Applies the defaults.
 pub(super) fn default(service: &mut Value) {
     let Some(spec) = service.get_mut("spec").and_then(Value::as_object_mut) else { return };
     absent(spec, "sessionAffinity", "None");
@@ -55,7 +55,7 @@ fn affinity(spec: &mut Map<String, Value>) {
     }
 }
 
-/// The target of a port is the same port, if it says nothing else.
+/// Defaults the protocol to TCP and `targetPort` to `port`.
 fn port_defaults(port: &mut Value) {
     let number = port.get("port").cloned();
     let Some(port) = port.as_object_mut() else { return };
@@ -67,7 +67,7 @@ fn port_defaults(port: &mut Value) {
     }
 }
 
-/// An address of a load balancer is delivered to as such, unless it says that it is a proxy's.
+/// Defaults `ipMode` to `VIP` for load balancer ingress points that have an IP.
 fn ingress_modes(service: &mut Value) {
     if items(service, "/status/loadBalancer/ingress").is_empty() {
         return;

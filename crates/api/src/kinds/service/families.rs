@@ -1,5 +1,6 @@
-//! Addresses and address families of a Service: checks, and the choice of families that a cluster's ranges allow.
-//! Main functions: [`check`], [`choose`]. Spec: <https://kubernetes.io/docs/concepts/services-networking/dual-stack/>.
+//! Validation of a Service's cluster IPs and IP families, and selection of families from the cluster's Service ranges.
+//!
+//! See <https://kubernetes.io/docs/concepts/services-networking/dual-stack/>.
 
 use std::collections::HashSet;
 
@@ -14,15 +15,15 @@ use crate::{
 
 const SPEC: Path<'static> = Path::new("spec");
 
-/// Families there are.
+/// The valid IP families.
 pub const FAMILIES: [&str; 2] = ["IPv4", "IPv6"];
 
 const POLICIES: &[&str] = &["PreferDualStack", "RequireDualStack", "SingleStack"];
 
-/// Most addresses: one of each family.
+/// Maximum number of cluster IPs: one per family.
 const MAX: usize = 2;
 
-/// The family of an address.
+/// Returns the family of an IP address.
 #[must_use]
 pub fn family_of(ip: &str) -> &'static str {
     if ip.contains(':') { "IPv6" } else { "IPv4" }
@@ -36,7 +37,7 @@ fn list(values: &[&str]) -> Value {
     json!(values)
 }
 
-/// Checks addresses, families and policy against each other.
+/// Checks that cluster IPs, IP families and the family policy are valid and consistent.
 pub fn check(service: &Value, errors: &mut Errors) {
     if !needs_cluster_ip(service) {
         return;
@@ -59,7 +60,7 @@ pub fn check(service: &Value, errors: &mut Errors) {
     check_addresses(service, errors);
 }
 
-/// The single address is the first of the list.
+/// Checks that `clusterIP` is the first entry of `clusterIPs`.
 fn check_single(service: &Value, errors: &mut Errors) {
     let (path, single, all) = (SPEC.child("clusterIPs"), text(service, "/spec/clusterIP"), cluster_ips(service));
     match (single, all.first()) {
@@ -106,7 +107,7 @@ fn check_addresses(service: &Value, errors: &mut Errors) {
     }
 }
 
-/// Chooses policy and families as the cluster's ranges (`ours`, the primary family first) allow.
+/// Fills in the family policy and IP families. `configured` lists the cluster's families, primary first.
 pub fn choose(new: &mut Value, old: Option<&Value>, ours: &[&'static str], errors: &mut Errors) {
     if !needs_cluster_ip(new) || old.is_some_and(|old| is_settled(new, old)) {
         return;
@@ -132,12 +133,13 @@ pub fn choose(new: &mut Value, old: Option<&Value>, ours: &[&'static str], error
     }
 }
 
-/// Headless and without a selector: no range limits its families.
+/// Returns whether the Service is headless and has no selector, so that the cluster's ranges do not limit its families.
 fn free(service: &Value) -> bool {
     text(service, "/spec/clusterIP") == HEADLESS && !has_selector(service)
 }
 
-/// A PreferDualStack Service that the update leaves as it was stays so, whatever the cluster has become.
+/// Returns whether a `PreferDualStack` Service is unchanged. It then keeps its families even if the cluster's have
+/// changed.
 fn is_settled(new: &Value, old: &Value) -> bool {
     service_type(new) == service_type(old)
         && policy(new) == "PreferDualStack"
@@ -146,7 +148,7 @@ fn is_settled(new: &Value, old: &Value) -> bool {
         && families(new) == families(old)
 }
 
-/// Giving up the second family has to be asked for by the policy.
+/// Handles a downgrade to one family, which requires the `SingleStack` policy.
 fn shrink(new: &mut Value, old: &Value, errors: &mut Errors) {
     let path = SPEC.child("ipFamilyPolicy");
     if policy(new) == "SingleStack" {
@@ -181,7 +183,7 @@ fn check_policy(service: &Value, errors: &mut Errors) {
     }
 }
 
-/// The families of addresses that are named tell the rest.
+/// Infers missing IP families from the requested cluster IPs.
 fn infer(service: &mut Value, ours: &[&'static str], errors: &mut Errors) {
     let mut found: Vec<String> = families(service).into_iter().map(str::to_owned).collect();
     let all: Vec<String> = cluster_ips(service).into_iter().map(str::to_owned).collect();
@@ -222,7 +224,8 @@ fn complete(service: &mut Value, ours: &[&'static str]) {
     service["spec"]["ipFamilies"] = found;
 }
 
-/// Checks a change: the first address and family stay; the second comes and goes by the policy.
+/// Validates an update. The primary IP and family are immutable; the secondary ones can be added or removed as the
+/// policy allows.
 pub fn check_change(new: &Value, old: &Value, errors: &mut Errors) {
     if !needs_cluster_ip(new) || !needs_cluster_ip(old) {
         return;
@@ -245,7 +248,7 @@ fn check_kept(
     errors: &mut Errors,
 ) {
     let (path, is, was) = (SPEC.child(field), of(new), of(old));
-    // The list is filled in later, where it is absent.
+    // An absent `ipFamilies` is filled in later.
     if was.is_empty() || (is.is_empty() && field == "ipFamilies") {
         return;
     }

@@ -1,4 +1,4 @@
-//! Checks of a Service's status, which load balancers write. Main function: [`validate`].
+//! Validation of a Service's load balancer status.
 
 use std::net::IpAddr;
 
@@ -14,7 +14,7 @@ use crate::{
 
 const MODES: &[&str] = &["Proxy", "VIP"];
 
-/// `(part, new, old)`: checks what came through the status.
+/// Validates an update of the status subresource.
 pub(super) fn validate(_: &str, new: &Value, _: &Value, errors: &mut Errors) {
     let (path, points) = (Path::new("status"), items(new, "/status/loadBalancer/ingress"));
     let path = path.child("loadBalancer");

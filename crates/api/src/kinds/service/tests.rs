@@ -1,4 +1,4 @@
-//! Services on their way in: defaults, checks, updates, families.
+//! Tests of Service defaults, validation, updates and IP families.
 
 use serde_json::{Value, json};
 
@@ -44,7 +44,7 @@ fn port(number: u16) -> Value {
 }
 
 #[test]
-fn a_plain_service_is_given_defaults() {
+fn applies_defaults() {
     let object = defaulted(json!({ "ports": [{ "port": 80 }, { "name": "b", "port": 81, "targetPort": "x" }] }));
     let expect = json!({
         "sessionAffinity": "None", "type": "ClusterIP", "internalTrafficPolicy": "Cluster",
@@ -62,7 +62,7 @@ fn a_plain_service_is_given_defaults() {
 }
 
 #[test]
-fn ports_are_sound_and_told_apart() {
+fn ports_are_valid_and_unique() {
     check(json!({}), &["spec.ports: Required value"]);
     check(json!({ "clusterIP": "None" }), &[]);
     check(
@@ -84,7 +84,7 @@ fn ports_are_sound_and_told_apart() {
 }
 
 #[test]
-fn types_have_their_fields_and_no_others() {
+fn rejects_fields_of_other_types() {
     check(json!({ "type": "ExternalName", "externalName": "a.example." }), &[]);
     check(json!({ "type": "ExternalName" }), &["spec.externalName: Required value"]);
     check(
@@ -127,7 +127,7 @@ fn types_have_their_fields_and_no_others() {
 }
 
 #[test]
-fn addresses_agree_with_each_other_and_their_families() {
+fn cluster_ips_match_families() {
     check(json!({ "ports": port(1), "clusterIP": "10.0.0.1", "ipFamilies": ["IPv4"] }), &[]);
     check(
         json!({ "ports": port(1), "clusterIP": "10.0.0.1", "clusterIPs": ["10.0.0.2"] }),
@@ -179,7 +179,7 @@ fn families_follow_the_cluster() {
 }
 
 #[test]
-fn an_update_keeps_what_was_given() {
+fn update_keeps_allocated_values() {
     let given = json!({
         "type": "NodePort", "clusterIP": "10.0.0.1", "clusterIPs": ["10.0.0.1"], "ipFamilies": ["IPv4"],
         "ipFamilyPolicy": "SingleStack", "ports": [{ "name": "p", "port": 80, "nodePort": 30001 }],
@@ -192,7 +192,7 @@ fn an_update_keeps_what_was_given() {
     plain["type"] = json!("ClusterIP");
     let (new, errors) = updated(given.clone(), plain);
     assert_eq!(errors, [""; 0]);
-    assert_eq!(new["spec"]["ports"][0].get("nodePort"), None, "a type change lets node ports go");
+    assert_eq!(new["spec"]["ports"][0].get("nodePort"), None, "a type change releases node ports");
     let mut named = given.clone();
     named["type"] = json!("ExternalName");
     named["externalName"] = json!("a.example");
@@ -208,7 +208,7 @@ fn an_update_keeps_what_was_given() {
 }
 
 #[test]
-fn what_is_said_in_vain_is_warned_of() {
+fn warns_about_ignored_fields() {
     let check = |spec: Value, expect: &[&str]| assert_eq!((SERVICE.hooks.warnings)(&defaulted(spec)), expect);
     check(json!({ "ports": port(1) }), &[]);
     check(
@@ -221,13 +221,13 @@ fn what_is_said_in_vain_is_warned_of() {
 }
 
 #[test]
-fn only_load_balancers_have_a_status_of_one() {
+fn load_balancer_status_requires_load_balancer_type() {
     let told = |kind: &str, point: Value| {
         let mut object = defaulted(json!({ "type": kind, "ports": port(1) }));
         object["status"] = json!({ "loadBalancer": { "ingress": [point] } });
         (SERVICE.hooks.default)(&mut object);
         let mut errors = Errors::new();
-        (SERVICE.hooks.validate_part.expect("checks of its status"))("status", &object, &object, &mut errors);
+        (SERVICE.hooks.validate_part.expect("status validation"))("status", &object, &object, &mut errors);
         errors.0.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
     assert_eq!(told("LoadBalancer", json!({ "ip": "192.0.2.1" })), [""; 0]);
@@ -244,7 +244,7 @@ fn only_load_balancers_have_a_status_of_one() {
 }
 
 #[test]
-fn cells_are_those_of_kubectl() {
+fn table_matches_kubectl() {
     let cells = |spec: Value, status: Value| -> Vec<Value> {
         let mut object = service(spec);
         object["status"] = status;

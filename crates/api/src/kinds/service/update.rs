@@ -1,7 +1,7 @@
-//! What an update of a Service takes over from what is there, so that a manifest without the values that were given to
-//! it can be applied again, and what it lets go when the type changes. Main function: [`prepare_update`].
+//! Prepares Service creates and updates.
 //!
-//! The singular `clusterIP` and the list `clusterIPs` tell the same; a client may know only one of them.
+//! An update keeps the allocated values that it omits, so that a manifest can be applied again, and drops fields that a
+//! new type does not use. `clusterIP` and `clusterIPs` are kept consistent, because a client may know only one of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use super::fields::{
 };
 use crate::kinds::{Ctx, read::carry_over, read::text};
 
-/// A new Service has no status, and its list of addresses begins with the single one.
+/// Resets the status and initializes `clusterIPs` from `clusterIP`.
 pub(super) fn prepare_create(service: &mut Value, _: &Ctx) {
     if let Some(fields) = service.as_object_mut() {
         fields.insert("status".into(), json!({ "loadBalancer": {} }));
@@ -24,7 +24,7 @@ pub(super) fn prepare_create(service: &mut Value, _: &Ctx) {
     }
 }
 
-/// See the file's head.
+/// Restores the status and omitted allocations, and drops fields that the new type does not use.
 pub(super) fn prepare_update(new: &mut Value, old: &Value) {
     carry_over(new, old, "status");
     keep_given(new, old);
@@ -52,7 +52,7 @@ fn keep(new: &mut Value, old: &Value, field: &str) {
     set(new, field, get(old, field).cloned());
 }
 
-/// Values that were given to the Service, where the update does not name them.
+/// Restores the allocated IPs and ports that the update omits.
 fn keep_given(new: &mut Value, old: &Value) {
     if needs_cluster_ip(old) && needs_cluster_ip(new) {
         if text(new, "/spec/clusterIP").is_empty() {
@@ -74,7 +74,7 @@ fn node_ports(service: &Value) -> BTreeSet<i64> {
     ports(service).iter().map(|port| number(port, "nodePort")).filter(|port| *port != 0).collect()
 }
 
-/// By the ports' names, except those that another port of the update names.
+/// Restores node ports by port name, unless the update uses them for another port.
 fn keep_node_ports(new: &mut Value, old: &Value) {
     let named: BTreeSet<i64> = node_ports(new).intersection(&node_ports(old)).copied().collect();
     let known: BTreeMap<&str, i64> =
@@ -88,7 +88,7 @@ fn keep_node_ports(new: &mut Value, old: &Value) {
     }
 }
 
-/// Makes the list of addresses follow the single one where only that was changed.
+/// Updates `clusterIPs` if only `clusterIP` was changed.
 fn align_addresses(new: &mut Value, old: &Value) {
     let (single, former) = (text(new, "/spec/clusterIP").to_owned(), text(old, "/spec/clusterIP"));
     if cluster_ips(new).is_empty() && !cluster_ips(old).is_empty() && single == former {
@@ -103,10 +103,10 @@ fn same(new: &Value, old: &Value, field: &str) -> bool {
     get(new, field) == get(old, field)
 }
 
-/// Whether a Service's type has a use for a field.
+/// Returns whether a Service's type uses a field.
 type Fits = fn(&Value) -> bool;
 
-/// Values that the new type has no use for, where the client did not also change them.
+/// Drops the fields that the new type does not use, unless the client also changed them.
 fn drop_unfit(new: &mut Value, old: &Value) {
     if needs_cluster_ip(old) && !needs_cluster_ip(new) {
         if same(new, old, "clusterIP") && cluster_ips(new) == cluster_ips(old) {

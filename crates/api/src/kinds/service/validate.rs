@@ -1,7 +1,6 @@
-//! Checks of a Service. Main functions: [`validate`], [`validate_update`]. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/service-resources/service-v1/#ServiceSpec>.
+//! Validation of Services. It runs before cluster IPs and node ports are allocated, so they may be missing.
 //!
-//! Runs before addresses and ports are given, so none of those is missed here.
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/service-resources/service-v1/#ServiceSpec>.
 
 use std::collections::BTreeSet;
 
@@ -29,14 +28,14 @@ const AFFINITIES: &[&str] = &["ClientIP", "None"];
 const POLICIES: &[&str] = &["Cluster", "Local"];
 const DISTRIBUTIONS: &[&str] = &["PreferClose", "PreferSameNode", "PreferSameZone"];
 
-/// Longest time a client may stay with its endpoint, in seconds: a day.
+/// Maximum session affinity timeout: one day, in seconds.
 const AFFINITY_MAX: i64 = 86_400;
 
 const RANGES_ANNOTATION: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 const HINTS_ANNOTATION: &str = "service.kubernetes.io/topology-aware-hints";
 const MODE_ANNOTATION: &str = "service.kubernetes.io/topology-mode";
 
-/// Checks a Service by itself.
+/// Validates a Service.
 pub(super) fn validate(service: &Value, errors: &mut Errors) {
     check_topology(service, errors);
     check_type_fields(service, errors);
@@ -56,7 +55,7 @@ pub(super) fn validate(service: &Value, errors: &mut Errors) {
     check_traffic(service, errors);
 }
 
-/// Checks a change.
+/// Validates an update.
 pub(super) fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     families::check_change(new, old, errors);
     let class = |service: &Value| service.pointer("/spec/loadBalancerClass").cloned().unwrap_or_default();

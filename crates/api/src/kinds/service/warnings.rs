@@ -1,4 +1,4 @@
-//! What a Service says in vain or in an old way. Main function: [`of`]. The words are upstream's.
+//! Upstream's warnings about ignored or deprecated Service fields.
 
 use serde_json::Value;
 
@@ -9,7 +9,7 @@ use crate::{
     meta,
 };
 
-/// What its writer is told.
+/// Returns the warnings for a Service.
 pub(super) fn of(service: &Value) -> Vec<String> {
     const HINTS: &str = "service.kubernetes.io/topology-aware-hints";
     const MODE: &str = "service.kubernetes.io/topology-mode";

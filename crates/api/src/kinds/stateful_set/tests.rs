@@ -1,4 +1,4 @@
-//! StatefulSets on their way in: defaults, checks, what may change, cells.
+//! Tests of StatefulSet defaults, validation, updates and Table cells.
 
 use super::super::workload::tests::{check, check_cells, check_status, check_update, created, object};
 use super::*;
@@ -6,7 +6,7 @@ use super::*;
 const KIND: &Kind = &STATEFUL_SET;
 
 #[test]
-fn a_plain_one_is_given_defaults() {
+fn applies_defaults() {
     let made = created(KIND, &json!({}));
     let spec = &made["spec"];
     assert_eq!(spec["updateStrategy"], json!({ "type": "RollingUpdate", "rollingUpdate": { "partition": 0 } }));
@@ -27,7 +27,7 @@ fn a_plain_one_is_given_defaults() {
 }
 
 #[test]
-fn what_it_may_be_is_told_in_upstreams_words() {
+fn validates_with_upstream_messages() {
     check(KIND, json!({}), &[]);
     let mismatch =
         "spec.template.metadata.labels: Invalid value: {\"app\":\"x\"}: `selector` does not match template `labels`";
@@ -54,7 +54,7 @@ fn what_it_may_be_is_told_in_upstreams_words() {
 }
 
 #[test]
-fn strategies_are_sound() {
+fn validates_update_strategies() {
     let rolling = |kind: &str, rolling: Value| json!({ "updateStrategy": { "type": kind, "rollingUpdate": rolling } });
     let at = "spec.updateStrategy";
     check(KIND, rolling("RollingUpdate", json!({ "partition": 2, "maxUnavailable": "50%" })), &[]);
@@ -73,7 +73,7 @@ fn strategies_are_sound() {
 }
 
 #[test]
-fn claims_are_volumes_of_its_pods() {
+fn claim_templates_count_as_pod_volumes() {
     let mut template = object(&json!({}))["spec"]["template"].clone();
     template["spec"]["containers"][0]["volumeMounts"] = json!([{ "name": "data", "mountPath": "/data" }]);
     let claim = |spec: Value| json!({ "metadata": { "name": "data" }, "spec": spec });
@@ -93,7 +93,7 @@ fn claims_are_volumes_of_its_pods() {
 }
 
 #[test]
-fn only_some_of_a_spec_may_change() {
+fn rejects_changes_to_immutable_fields() {
     const WHY: &str = "spec: Forbidden: updates to statefulset spec for fields other than 'replicas', 'ordinals', \
                        'template', 'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and \
                        'minReadySeconds' are forbidden";
@@ -113,7 +113,7 @@ fn only_some_of_a_spec_may_change() {
 }
 
 #[test]
-fn counts_of_a_status_are_sound() {
+fn validates_status_counts() {
     check_status(KIND, json!({ "replicas": 1, "readyReplicas": 1, "collisionCount": 1 }), &[]);
     let above = "status.currentReplicas: Invalid value: 2: cannot be greater than status.replicas";
     check_status(KIND, json!({ "replicas": 1, "currentReplicas": 2, "collisionCount": 1 }), &[above]);
@@ -123,7 +123,7 @@ fn counts_of_a_status_are_sound() {
 }
 
 #[test]
-fn cells_and_scale_are_those_of_kubectl() {
+fn table_and_scale_match_kubectl() {
     let status = json!({ "replicas": 3, "readyReplicas": 2 });
     check_cells(KIND, &json!({ "replicas": 3 }), status, json!(["a", "2/3", "<unknown>", "c", "a:1"]));
     let view = scale::of(KIND, &created(KIND, &json!({ "replicas": 3 })));

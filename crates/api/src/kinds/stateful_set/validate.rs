@@ -1,5 +1,6 @@
-//! What a StatefulSet may be, and become. Main functions: [`whole`], [`update`], [`part`].
-//! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/>; paths and words are upstream's.
+//! Validation of StatefulSets and their updates, with upstream's field paths and messages.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/>.
 
 use std::{borrow::Cow, collections::BTreeSet};
 
@@ -23,7 +24,7 @@ const POLICIES: &[&str] = &["OrderedReady", "Parallel"];
 
 const RETENTION: &[&str] = &["Retain", "Delete"];
 
-/// What of a spec may change.
+/// The mutable fields of the spec.
 const MUTABLE: &[&str] = &[
     "replicas",
     "ordinals",
@@ -97,7 +98,7 @@ fn validate_claims(object: &Value, errors: &mut Errors) {
     }
 }
 
-/// Pods are found by names below it.
+/// The name must be a DNS label, because it is the pods' subdomain.
 fn validate_service_name(object: &Value, errors: &mut Errors) {
     let name = text(object, "/spec/serviceName");
     if !name.is_empty() {
@@ -106,7 +107,8 @@ fn validate_service_name(object: &Value, errors: &mut Errors) {
     }
 }
 
-/// The object with a volume in its template for each claim, as its pods have them: containers may mount these.
+/// Returns the object with a template volume for each claim template, as its pods will have, so that mounts of them are
+/// valid.
 fn with_claims(object: &Value) -> Cow<'_, Value> {
     let claims = items(object, "/spec/volumeClaimTemplates");
     if claims.is_empty() {

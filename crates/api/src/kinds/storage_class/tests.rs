@@ -1,4 +1,4 @@
-//! Classes on their way in: defaults, each wrong thing beside what is told of it, what may change, cells.
+//! Tests of StorageClass defaults, validation, updates and Table cells.
 
 use jiff::Timestamp;
 use serde_json::json;
@@ -8,7 +8,7 @@ use crate::field::Errors;
 
 const KIND: &Kind = &STORAGE_CLASS;
 
-/// A sound class with this change.
+/// Builds a valid class, patches it and applies defaults.
 fn made(change: &Value) -> Value {
     let mut class = json!({ "metadata": { "name": "s" }, "provisioner": "example.com/p" });
     crate::patch::merge(&mut class, change.to_string().as_bytes()).expect("a patch");
@@ -23,13 +23,13 @@ fn check(change: Value, expect: &[&str]) {
 }
 
 #[test]
-fn a_plain_one_is_given_defaults() {
+fn applies_defaults() {
     let class = made(&json!({}));
     assert_eq!((&class["reclaimPolicy"], &class["volumeBindingMode"]), (&json!("Delete"), &json!("Immediate")));
 }
 
 #[test]
-fn a_class_names_who_makes_its_volumes() {
+fn validates_provisioner() {
     check(json!({}), &[]);
     check(json!({ "provisioner": LOCAL, "volumeBindingMode": "WaitForFirstConsumer" }), &[]);
     check(json!({ "provisioner": null }), &["provisioner: Required value"]);
@@ -48,7 +48,7 @@ fn a_class_names_who_makes_its_volumes() {
 }
 
 #[test]
-fn topologies_are_all_other() {
+fn topologies_are_unique() {
     let term = |key: &str, values: Value| json!({ "matchLabelExpressions": [{ "key": key, "values": values }] });
     check(json!({ "allowedTopologies": [term("a", json!(["b"])), term("a", json!(["c"]))] }), &[]);
     check(
@@ -65,7 +65,7 @@ fn topologies_are_all_other() {
 }
 
 #[test]
-fn how_volumes_are_made_stays() {
+fn provisioning_fields_are_immutable() {
     let check = |change: Value, expect: &[&str]| {
         let mut errors = Errors::new();
         (KIND.hooks.validate_update)(&made(&change), &made(&json!({})), &mut errors);
@@ -99,7 +99,7 @@ fn the_newest_default_class_wins() {
 }
 
 #[test]
-fn cells_and_warnings_are_those_of_kubectl() {
+fn table_and_warnings_match_upstream() {
     let mut class = made(&json!({ "metadata": { "annotations": { DEFAULT_ANNOTATION: "true" } } }));
     class["allowedTopologies"] = json!([{ "matchLabelExpressions": [{ "key": "beta.kubernetes.io/os" }] }]);
     let cells: Vec<Value> = KIND.columns.iter().map(|column| (column.cell)(&class, Timestamp::UNIX_EPOCH)).collect();

@@ -1,4 +1,4 @@
-//! What a StorageClass may say, all of it once. Main functions: [`whole`], [`update`]; paths and words are upstream's.
+//! Validation of StorageClasses and their updates, with upstream's field paths and messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,17 +10,17 @@ use crate::{
     names,
 };
 
-/// Most parameters.
+/// Maximum number of parameters.
 const PARAMETERS_MAX: usize = 512;
 
-/// Most bytes of their keys and values.
+/// Maximum total size of the parameters' keys and values.
 const PARAMETER_BYTES_MAX: usize = 256 * 1024;
 
 const POLICIES: &[&str] = &["Delete", "Retain"];
 
 const BINDING_MODES: &[&str] = &["Immediate", "WaitForFirstConsumer"];
 
-/// Checks a class by itself.
+/// Validates a class.
 pub(super) fn whole(class: &Value, errors: &mut Errors) {
     provisioner(text(class, "/provisioner"), &Path::new("provisioner"), errors);
     parameters(class, &Path::new("parameters"), errors);
@@ -35,7 +35,7 @@ pub(super) fn whole(class: &Value, errors: &mut Errors) {
     topologies(items(class, "/allowedTopologies"), &Path::new("allowedTopologies"), errors);
 }
 
-/// Who makes volumes, by a qualified name.
+/// Checks that a provisioner is a qualified name.
 pub(in crate::kinds) fn provisioner(written: &str, path: &Path<'_>, errors: &mut Errors) {
     match written.to_lowercase().as_str() {
         "" => errors.required(path, ""),
@@ -43,7 +43,7 @@ pub(in crate::kinds) fn provisioner(written: &str, path: &Path<'_>, errors: &mut
     }
 }
 
-/// What a driver is told.
+/// Validates the number and size of `parameters`.
 pub(in crate::kinds) fn parameters(class: &Value, path: &Path<'_>, errors: &mut Errors) {
     if entries(class, "/parameters").count() > PARAMETERS_MAX {
         return errors.too_long(path, PARAMETERS_MAX);
@@ -60,17 +60,17 @@ pub(in crate::kinds) fn parameters(class: &Value, path: &Path<'_>, errors: &mut 
     }
 }
 
-/// Values that a label may have, by label.
+/// The allowed values for each label.
 type Term<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
-/// Terms that are all other, and say something.
+/// Checks that topology terms are unique and not empty.
 fn topologies(terms: &[Value], path: &Path<'_>, errors: &mut Errors) {
     let mut seen = BTreeSet::new();
     for (index, one) in terms.iter().enumerate() {
         let path = path.index(index);
         let path = path.child("matchLabelExpressions");
         let term = term(one, &path, errors);
-        // Upstream says the same of one that is empty as of one that was there before.
+        // Upstream reports an empty term as a duplicate.
         if term.is_empty() || !seen.insert(term) {
             errors.duplicate(&path, "");
         }
@@ -103,7 +103,7 @@ fn values<'a>(requirement: &'a Value, path: &Path<'_>, errors: &mut Errors) -> B
     seen
 }
 
-/// `(new, old)`: what volumes are made by stays.
+/// Validates an update. The provisioner, parameters, reclaim policy and binding mode are immutable.
 pub(super) fn update(new: &Value, old: &Value, errors: &mut Errors) {
     for field in ["parameters", "provisioner", "reclaimPolicy"] {
         let said = |class: &Value| class.get(field).filter(|value| **value != json!({})).cloned();

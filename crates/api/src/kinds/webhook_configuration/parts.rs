@@ -1,5 +1,5 @@
-//! What webhooks, policies and definitions say alike: whom to ask, and about what. Main functions: [`client`], [`rule`]; paths and words are
-//! upstream's.
+//! Validation of client configurations and rules, shared by webhooks, admission policies and CRDs. Field paths and
+//! messages match upstream.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::{
 
 const OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 
-/// Where a webhook is, and by what it is known.
+/// Validates the URL or Service of a webhook's `clientConfig`.
 pub(crate) fn client(client: &Value, path: &Path<'_>, errors: &mut Errors) {
     let (address, service) = (text(client, "/url"), client.get("service").filter(|service| service.is_object()));
     match (address.is_empty(), service) {
@@ -24,7 +24,8 @@ pub(crate) fn client(client: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// The authorities that a definition's webhook is known by. Those of admission may be anything: controllers fill them in later.
+/// Validates the CA bundle of a conversion webhook. Admission webhooks skip this check, because controllers inject
+/// their bundles later.
 pub(crate) fn bundle(client: &Value, path: &Path<'_>, errors: &mut Errors) {
     let bundle = text(client, "/caBundle");
     let is_pem = || STANDARD.decode(bundle).is_ok_and(|pem| pem.starts_with(b"-----BEGIN") || pem.contains(&b'\n'));
@@ -85,7 +86,7 @@ fn service(service: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// Which operations on what are meant.
+/// Validates the operations, resources and scope of a rule.
 pub(crate) fn rule(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
     for (field, what) in
         [("operations", "operations"), ("apiGroups", "API groups"), ("apiVersions", "API versions"), ("resources", "")]
@@ -112,7 +113,7 @@ pub(crate) fn rule(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// Nothing is named that another one covers.
+/// Rejects resources that a wildcard in the same list already covers.
 fn resources(all: &[Value], path: &Path<'_>, errors: &mut Errors) {
     let (mut parts_of, mut part_of_all) = (BTreeSet::new(), BTreeSet::new());
     let names: Vec<&str> = all.iter().filter_map(Value::as_str).collect();

@@ -1,16 +1,16 @@
-//! Numbers that may be a share of another: `25%`. Main functions: `of` and `validate`.
-//! Spec: `maxSurge` of
-//! <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#rolling-update-deployment>.
+//! Values that are an integer or a percentage, such as `25%`.
+//!
+//! See `maxSurge` in <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#rolling-update-deployment>.
 
 use serde_json::Value;
 
 use crate::field::{Errors, Path};
 
-/// What a text must look like.
+/// The error message for a malformed percentage.
 const WANTED: &str = "a valid percent string must be a numeric string followed by an ending '%' (e.g. '1%',  or '93%', \
                       regex used for validation is '[0-9]+%')";
 
-/// The number it stands for, of a total; a share is rounded up or down. What is neither reads as 0.
+/// Resolves a value against `total`, rounding a percentage up or down. An invalid value gives 0.
 #[must_use]
 pub fn of(value: &Value, total: i64, up: bool) -> i64 {
     match (value, share(value)) {
@@ -23,18 +23,18 @@ pub fn of(value: &Value, total: i64, up: bool) -> i64 {
     }
 }
 
-/// Percent, where it is a share.
+/// Parses a percentage. Returns `None` for other values.
 fn share(value: &Value) -> Option<i64> {
     let digits = value.as_str()?.strip_suffix('%')?;
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok()).flatten()
 }
 
-/// The number, whether share or not, as checks compare it.
+/// Returns the integer or the percentage's number, for comparisons in validation.
 pub(in crate::kinds) fn plain(value: &Value) -> i64 {
     value.as_i64().or_else(|| share(value)).unwrap_or_default()
 }
 
-/// A number that is not below 0, or a share.
+/// Checks that a value is a non-negative integer or a percentage.
 pub(in crate::kinds) fn validate(value: &Value, path: &Path<'_>, errors: &mut Errors) {
     match value {
         Value::String(_) if share(value).is_none() => errors.invalid(path, value.clone(), WANTED),
@@ -45,7 +45,7 @@ pub(in crate::kinds) fn validate(value: &Value, path: &Path<'_>, errors: &mut Er
     }
 }
 
-/// A share is not more than all.
+/// Checks that a percentage is at most 100%.
 pub(in crate::kinds) fn validate_at_most_all(value: &Value, path: &Path<'_>, errors: &mut Errors) {
     if share(value).is_some_and(|percent| percent > 100) {
         errors.invalid(path, value.clone(), "must not be greater than 100%");
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_are_rounded_as_asked() {
+    fn rounds_percentages_up_or_down() {
         let check =
             |value: Value, total, up, down| assert_eq!((of(&value, total, true), of(&value, total, false)), (up, down));
         check(json!("25%"), 10, 3, 2);

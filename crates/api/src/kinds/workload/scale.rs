@@ -1,6 +1,7 @@
-//! `scale`: how many pods there are to be, and are, of any kind that counts them. A view of the object, not stored.
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/horizontal-pod-autoscaler-v1/>, `Scale` of
-//! autoscaling/v1.
+//! The `scale` subresource: a view of an object's desired and current replicas. It is not stored.
+//!
+//! See `Scale` of autoscaling/v1 in
+//! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/horizontal-pod-autoscaler-v1/>.
 
 use serde_json::{Value, json};
 
@@ -10,24 +11,24 @@ use crate::{
     meta,
 };
 
-/// The name of the part.
+/// The name of the subresource.
 pub const NAME: &str = "scale";
 
-/// Key into the type facts.
+/// The OpenAPI type name.
 pub const TYPE: &str = "io.k8s.api.autoscaling.v1.Scale";
 
-/// Where a custom kind has its size, as JSON pointers.
+/// JSON pointers to the scale fields of a custom resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Places {
-    /// How many are wanted.
+    /// The desired number of replicas.
     pub spec: String,
-    /// How many there are.
+    /// The current number of replicas.
     pub status: String,
-    /// A selector of their pods, as text.
+    /// The pod selector, in string form.
     pub selector: Option<String>,
 }
 
-/// The part of a kind that has a size.
+/// Creates the `scale` subresource of a kind.
 pub(crate) const fn part(prepare_update: fn(&mut Value, &Value)) -> Subresource {
     Subresource {
         name: NAME,
@@ -40,7 +41,7 @@ pub(crate) const fn part(prepare_update: fn(&mut Value, &Value)) -> Subresource 
     }
 }
 
-/// The Scale of an object of this kind.
+/// Builds the Scale of an object.
 #[must_use]
 pub fn of(kind: &Kind, object: &Value) -> Value {
     let places = kind.hooks.custom.and_then(|custom| custom.scale.as_ref());
@@ -66,7 +67,7 @@ pub fn of(kind: &Kind, object: &Value) -> Value {
     scale
 }
 
-/// Makes an object as large as a Scale says; its preconditions go over too.
+/// Applies a Scale to an object. Its UID and resource version are copied too, as preconditions.
 pub fn apply(kind: &Kind, object: &mut Value, scale: &Value) {
     for field in ["uid", "resourceVersion"] {
         if !meta::text(scale, field).is_empty() {
@@ -86,7 +87,7 @@ pub fn apply(kind: &Kind, object: &mut Value, scale: &Value) {
     }
 }
 
-/// Checks a Scale.
+/// Validates a Scale.
 pub fn validate(scale: &Value, errors: &mut Errors) {
     super::not_negative(scale, &Path::new("spec"), "replicas", errors);
 }

@@ -1,4 +1,4 @@
-//! Workloads on their way in: defaults, checks, generations, cells, scales.
+//! Tests of workload defaults, validation, generations, Table cells and scaling.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -14,11 +14,11 @@ use crate::{
 
 const ROLLING: &str = "RollingUpdate";
 
-/// What follows from a missing selector: it selects nothing.
+/// A missing selector matches nothing, which causes this further error.
 const NO_SELECTOR: &str =
     "spec.template.metadata.labels: Invalid value: {\"app\":\"x\"}: `selector` does not match template `labels`";
 
-/// An object with a sound spec and this change of it.
+/// Builds an object with a valid spec and these fields replaced. A null removes a field.
 pub(in crate::kinds) fn object(change: &Value) -> Value {
     let container = json!({ "name": "c", "image": "a:1" });
     let template = json!({ "metadata": { "labels": { "app": "x" } }, "spec": { "containers": [container] } });
@@ -32,7 +32,7 @@ pub(in crate::kinds) fn object(change: &Value) -> Value {
     json!({ "metadata": { "name": "a" }, "spec": spec })
 }
 
-/// As it is stored by a create.
+/// Builds an object and runs the create hooks.
 pub(in crate::kinds) fn created(kind: &Kind, change: &Value) -> Value {
     let mut object = object(change);
     crate::default::apply(&mut object, crate::facts::ty(kind.type_name).expect("built in"));
@@ -44,7 +44,7 @@ pub(in crate::kinds) fn created(kind: &Kind, change: &Value) -> Value {
     object
 }
 
-/// What is told to whoever creates one with this change.
+/// Asserts the errors of creating an object with this change.
 pub(in crate::kinds) fn check(kind: &Kind, change: Value, expect: &[&str]) {
     let mut errors = Errors::new();
     (kind.hooks.validate)(&created(kind, &change), &mut errors);
@@ -53,7 +53,7 @@ pub(in crate::kinds) fn check(kind: &Kind, change: Value, expect: &[&str]) {
 }
 
 #[test]
-fn a_plain_deployment_is_given_defaults() {
+fn applies_deployment_defaults() {
     let spec = created(&DEPLOYMENT, &json!({}))["spec"].clone();
     let strategy = json!({ "type": ROLLING, "rollingUpdate": { "maxSurge": "25%", "maxUnavailable": "25%" } });
     assert_eq!(spec["strategy"], strategy);
@@ -69,7 +69,7 @@ fn a_plain_deployment_is_given_defaults() {
 }
 
 #[test]
-fn selectors_and_templates_agree() {
+fn selector_must_match_template() {
     for kind in [&DEPLOYMENT, &REPLICA_SET] {
         check(kind, json!({}), &[]);
         check(kind, json!({ "selector": null }), &["spec.selector: Required value", NO_SELECTOR]);
@@ -91,7 +91,7 @@ fn selectors_and_templates_agree() {
 }
 
 #[test]
-fn a_replication_controller_selects_by_labels() {
+fn replication_controller_selects_by_label_map() {
     let rc = &REPLICATION_CONTROLLER;
     let made = created(rc, &json!({ "selector": null }));
     assert_eq!(
@@ -113,7 +113,7 @@ fn a_replication_controller_selects_by_labels() {
 }
 
 #[test]
-fn strategies_are_sound() {
+fn validates_strategies() {
     let rolling = |surge: Value, unavailable: Value| json!({ "strategy": { "type": ROLLING, "rollingUpdate": { "maxSurge": surge, "maxUnavailable": unavailable } } });
     let at = "spec.strategy.rollingUpdate";
     let both = format!("{at}.maxUnavailable: Invalid value: 0: may not be 0 when `maxSurge` is 0");
@@ -136,7 +136,7 @@ fn strategies_are_sound() {
     check(&DEPLOYMENT, json!({ "progressDeadlineSeconds": 5, "minReadySeconds": 5 }), &[late]);
 }
 
-/// The generation that a change brings, and what is told of it; the object as it is then.
+/// Asserts the generation and errors of an update, and returns the updated object.
 pub(in crate::kinds) fn check_update(
     kind: &Kind,
     change: &dyn Fn(&mut Value),
@@ -154,17 +154,17 @@ pub(in crate::kinds) fn check_update(
     new
 }
 
-/// What is told of a status that replaces one with a collision.
+/// Asserts the errors of a status update. The old status has a `collisionCount` of 1.
 pub(in crate::kinds) fn check_status(kind: &Kind, status: Value, expect: &[&str]) {
     let old = json!({ "status": { "collisionCount": 1 } });
     let mut errors = Errors::new();
-    let validate = kind.hooks.validate_part.expect("it has parts");
+    let validate = kind.hooks.validate_part.expect("the kind validates subresources");
     validate("status", &json!({ "status": status }), &old, &mut errors);
     let told: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
     assert_eq!(told, expect);
 }
 
-/// The cells of an object of three pods with a status.
+/// Asserts the Table cells of an object with this spec and status.
 pub(in crate::kinds) fn check_cells(kind: &Kind, spec: &Value, status: Value, expect: Value) {
     let mut object = created(kind, spec);
     object["status"] = status;
@@ -173,7 +173,7 @@ pub(in crate::kinds) fn check_cells(kind: &Kind, spec: &Value, status: Value, ex
 }
 
 #[test]
-fn a_changed_spec_is_a_new_generation_and_the_selector_stays() {
+fn spec_change_bumps_generation_and_selector_is_immutable() {
     let check = check_update;
     _ = check(&DEPLOYMENT, &|object| object["status"]["replicas"] = 5.into(), 1, &[]);
     _ = check(&DEPLOYMENT, &|object| object["spec"]["replicas"] = 5.into(), 2, &[]);
@@ -184,7 +184,7 @@ fn a_changed_spec_is_a_new_generation_and_the_selector_stays() {
 }
 
 #[test]
-fn counts_of_a_status_are_sound() {
+fn validates_status_counts() {
     let check = check_status;
     check(&DEPLOYMENT, json!({ "replicas": 1, "readyReplicas": 1, "collisionCount": 1 }), &[]);
     let above = "status.readyReplicas: Invalid value: 2: cannot be greater than status.replicas";
@@ -195,7 +195,7 @@ fn counts_of_a_status_are_sound() {
 }
 
 #[test]
-fn cells_are_those_of_kubectl() {
+fn table_matches_kubectl() {
     let check = |kind, status, expect| check_cells(kind, &json!({ "replicas": 3 }), status, expect);
     let status = json!({ "replicas": 3, "readyReplicas": 2, "updatedReplicas": 3, "availableReplicas": 1 });
     check(&DEPLOYMENT, status.clone(), json!(["a", "2/3", 3, 1, "<unknown>", "c", "a:1", "app=x"]));
@@ -203,7 +203,7 @@ fn cells_are_those_of_kubectl() {
 }
 
 #[test]
-fn a_scale_is_a_view_of_an_object() {
+fn scale_is_a_view_of_the_object() {
     let mut object = created(&DEPLOYMENT, &json!({ "replicas": 3 }));
     meta::set_namespace(&mut object, "n");
     meta::set_resource_version(&mut object, "7");

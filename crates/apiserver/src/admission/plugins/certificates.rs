@@ -1,4 +1,4 @@
-//! Who may ask for certificates, approve and sign them (CertificateSubjectRestriction, CertificateApproval, CertificateSigning).
+//! Admission for CertificateSigningRequests: CertificateSubjectRestriction, CertificateApproval and CertificateSigning.
 
 use api::{
     kinds::{
@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 
 use crate::{request::Request, state::ServerState, status::ApiError};
 
-/// The signer whose certificates the API server believes.
+/// The signer of client certificates that the API server trusts.
 const CLIENTS: &str = "kubernetes.io/kube-apiserver-client";
 
-/// Who asks is noted, whatever the request says.
+/// Records the requesting user in the spec, overwriting any values that the client sent.
 pub(crate) fn identify(request: &Request, object: &mut Value) {
     if !std::ptr::eq(request.target.kind, &CERTIFICATE_SIGNING_REQUEST) || !object["spec"].is_object() {
         return;
@@ -31,7 +31,7 @@ pub(crate) fn identify(request: &Request, object: &mut Value) {
     }
 }
 
-/// Nobody gets the rights of the cluster's administrators by a certificate.
+/// Rejects requests for a client certificate in the `system:masters` group.
 pub(crate) fn create(request: &Request, object: &Value) -> Result<(), ApiError> {
     let asked = read(object).unwrap_or_default();
     if text(object, "/spec/signerName") == CLIENTS && asked.organizations.iter().any(|one| one == "system:masters") {
@@ -41,7 +41,7 @@ pub(crate) fn create(request: &Request, object: &Value) -> Result<(), ApiError> 
     Ok(())
 }
 
-/// Who decides, and who signs, must have the right to do so for the signer.
+/// Checks that the user has the `approve` or `sign` permission for the signer.
 pub(crate) fn update(shared: &ServerState, request: &Request, old: &Value, new: &Value) -> Result<(), ApiError> {
     let signs =
         text(old, "/status/certificate") != text(new, "/status/certificate") || is(new, "Failed") != is(old, "Failed");

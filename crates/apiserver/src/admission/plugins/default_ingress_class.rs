@@ -1,5 +1,6 @@
-//! The class of an Ingress that names none. Main function: [`complete`].
-//! Spec: <https://kubernetes.io/docs/concepts/services-networking/ingress/#default-ingress-class>.
+//! The DefaultIngressClass admission plugin.
+//!
+//! See <https://kubernetes.io/docs/concepts/services-networking/ingress/#default-ingress-class>.
 
 use std::cmp::Reverse;
 
@@ -16,10 +17,10 @@ use store::{Guard, View};
 
 use crate::{object, status::ApiError};
 
-/// Names the default class, where there is one; the newest of several.
+/// Sets the default class on an Ingress that has none. If there are several defaults, the newest wins.
 ///
 /// # Errors
-/// None: without a class an Ingress is nobody's.
+/// Never fails. An Ingress without a class is left unassigned.
 pub(super) fn complete(view: &View, ingress: &mut Value) -> Result<Vec<Guard>, ApiError> {
     let named = ingress.pointer("/spec/ingressClassName").is_some_and(Value::is_string);
     if named || meta::annotation(ingress, CLASS_ANNOTATION).is_some() {

@@ -1,5 +1,6 @@
-//! Who may look into devices that others use: claims of namespaces whose label allows it. Main function: [`admin_access`].
-//! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#admin-access>.
+//! Restricts admin access to devices to claims in namespaces that are labeled for it.
+//!
+//! See <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#admin-access>.
 
 use api::{
     field::{Errors, Path},
@@ -16,13 +17,13 @@ use store::View;
 
 use crate::{object, status::ApiError};
 
-/// Label of a namespace whose claims may ask for it.
+/// The namespace label that allows admin access.
 const LABEL: &str = "resource.kubernetes.io/admin-access";
 
-/// May a new claim, or a template of claims, ask for this?
+/// Checks that a new ResourceClaim or ResourceClaimTemplate may request admin access.
 ///
 /// # Errors
-/// 422 where not.
+/// 422 if the namespace does not allow it.
 pub(super) fn admin_access(view: &View, kind: &Kind, object: &Value) -> Result<(), ApiError> {
     let requests = match kind {
         kind if std::ptr::eq(kind, &RESOURCE_CLAIM) => "/spec/devices/requests",

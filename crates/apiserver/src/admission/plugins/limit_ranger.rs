@@ -7,7 +7,7 @@ use store::{Guard, View};
 use super::pod::{Guards, refused};
 use crate::{object, status::ApiError};
 
-/// Every range fills in what is open, then the pod must keep to all.
+/// Applies the defaults of every LimitRange, then checks the pod against all of them.
 pub(super) fn limit_ranges(view: &View, pod: &mut Value) -> Guards {
     let (ranges, guards) = ranges_of(view, pod);
     ranges.iter().for_each(|range| limits::fill(range, pod));

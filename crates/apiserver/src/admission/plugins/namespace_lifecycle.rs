@@ -16,10 +16,10 @@ use crate::{
 /// Namespaces that cannot be deleted.
 const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
 
-/// The namespace of a new object must be there and stay.
+/// Checks that the namespace of a new object exists and is not terminating.
 ///
 /// # Errors
-/// 404 where it is not there, 403 where it is being deleted.
+/// 404 if the namespace does not exist, 403 if it is terminating.
 pub fn namespace_open(view: &View, kind: &Kind, namespace: &str, name: &str) -> Result<Vec<Guard>, ApiError> {
     if !kind.namespaced {
         return Ok(Vec::new());

@@ -19,7 +19,7 @@ use store::{Freshness, Guard, View};
 
 use crate::{authorizer, object, request::Request, state::ServerState, status::ApiError};
 
-/// What a kubelet may not touch although RBAC lets nodes do it.
+/// Applies NodeRestriction, which limits a kubelet beyond what RBAC allows nodes to do.
 pub(crate) fn restricted(
     shared: &ServerState,
     request: &Request,
@@ -28,7 +28,7 @@ pub(crate) fn restricted(
 ) -> Result<Vec<Guard>, ApiError> {
     let write = write(request, new, old);
     let checked = shared.rules.with_nodes(|index| restrict(&request.user, &write, index));
-    // A create has its name in the object only.
+    // For a create, the name is only in the object.
     let name = Some(write.name).filter(|name| !name.is_empty()).or(new.map(meta::name)).unwrap_or_default();
     checked.map(|()| Vec::new()).map_err(|why| ApiError::forbidden(request.target.kind, name, why))
 }
@@ -52,7 +52,7 @@ fn write<'a>(request: &'a Request, new: Option<&'a Value>, old: Option<&'a Value
     }
 }
 
-/// The CSIDrivers of a pod's volumes.
+/// Returns the CSIDrivers of a pod's volumes.
 fn drivers_of(view: &View, pod: &Value) -> Vec<Value> {
     let found =
         |kind, namespace: &str, name: &str| Some(object::decode(view.get(&object::key(kind, namespace, name))?));
@@ -69,10 +69,10 @@ fn drivers_of(view: &View, pod: &Value) -> Vec<Value> {
     names.filter_map(|name: String| found(&CSI_DRIVER, "", &name)).collect()
 }
 
-/// The check of a token request, which no object is written for.
+/// Admits a TokenRequest, which writes no object.
 ///
 /// # Errors
-/// 403 where a kubelet asks for a token that none of its pods needs.
+/// 403 if a kubelet requests a token that none of its pods needs.
 pub(crate) async fn token(shared: &ServerState, request: &Request, asked: &Value) -> Result<(), ApiError> {
     let (user, write) = (&request.user, write(request, Some(asked), None));
     let told = authorizer::ask(shared, user, |rules| rules.with_nodes(|index| restrict(user, &write, index))).await;
@@ -83,7 +83,7 @@ pub(crate) async fn token(shared: &ServerState, request: &Request, asked: &Value
     }
     let view = shared.storage.read(Freshness::Linearizable).await?;
     let key = object::key(&POD, &request.target.namespace, text(asked, "/spec/boundObjectRef/name"));
-    // That there is no such pod is told where the token is made.
+    // A missing pod is reported when the token is issued.
     let Some(record) = view.get(&key) else { return Ok(()) };
     let pod = object::decode(record);
     let unmounted = audience::unmounted(asked, &pod, &drivers_of(&view, &pod)).map_err(|why| refused(why.0))?;

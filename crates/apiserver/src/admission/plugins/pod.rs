@@ -15,7 +15,7 @@ pub(super) fn refused(pod: &Value, why: &str) -> ApiError {
     ApiError::forbidden(&POD, meta::name(pod), why)
 }
 
-/// What was read, and that it stays so.
+/// Returns an object and a precondition that it stays unchanged.
 pub(super) fn read(view: &View, kind: &'static Kind, namespace: &str, name: &str) -> Option<(Value, Guard)> {
     let key = object::key(kind, namespace, name);
     let record = view.get(&key)?;

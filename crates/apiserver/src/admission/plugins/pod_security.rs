@@ -1,6 +1,7 @@
-//! Pods keep to what their namespace's labels allow. Decided by [`auth::pod_security`]; here are the objects it sees, and
-//! [`Remarks`], by which admission speaks to the client beside its yes or no.
-//! Spec: <https://kubernetes.io/docs/concepts/security/pod-security-admission/>. What is to be noted goes to log and metrics.
+//! The PodSecurity admission plugin. [`auth::pod_security`] evaluates the policy. This module supplies the objects and
+//! collects client warnings in [`AdmissionWarnings`]. Violations in audit mode go to the log and to metrics.
+//!
+//! See <https://kubernetes.io/docs/concepts/security/pod-security-admission/>.
 
 use std::{
     collections::HashSet,
@@ -32,17 +33,17 @@ use crate::{
     status::ApiError,
 };
 
-/// Longest that the pods of a namespace are looked at: upstream's.
+/// Time limit for checking the existing pods of a namespace, as upstream.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Pods looked at between two chances for others to run.
+/// Number of pods to check before yielding to other tasks.
 const AT_ONCE: usize = 32;
 
-/// Parts of a pod that cannot change what it runs.
+/// Pod subresources that cannot change what the pod runs.
 const HARMLESS: [&str; 8] = ["exec", "attach", "binding", "eviction", "log", "portforward", "proxy", "status"];
 
 impl Remarks {
-    /// What the client is to be warned of, once his write is done.
+    /// Returns the warnings to send after the write has been committed.
     pub(crate) async fn warnings(&self, shared: &ServerState) -> Vec<String> {
         let remark = self.0.lock().take();
         match remark {
@@ -53,10 +54,10 @@ impl Remarks {
     }
 }
 
-/// May this be written? `old` is what it was.
+/// Checks a write against the namespace's pod security policy. `old` is the previous object.
 ///
 /// # Errors
-/// 403 for a pod that breaks what its namespace enforces, 422 for a namespace whose labels nobody understands.
+/// 403 for a pod that violates the enforced level, 422 for a namespace with invalid pod security labels.
 pub(crate) fn check(
     shared: &ServerState,
     view: &View,
@@ -93,7 +94,7 @@ pub(crate) fn check(
     }
     if let Some(why) = audit {
         count("audit", policy.audit, true);
-        info!(user = request.user.name, resource = kind.plural, namespace = place, name, why, "pod security noted");
+        info!(user = request.user.name, resource = kind.plural, namespace = place, name, why, "pod security audit violation");
     }
     if let Some(why) = refused {
         return Err(ApiError::forbidden(kind, name, why));
@@ -115,13 +116,13 @@ fn labelled(shared: &ServerState, request: &Request, new: &Value, old: Option<&V
     Ok(())
 }
 
-/// Which of the namespace's pods break this level, in the words of warnings.
+/// Returns warnings about the existing pods in the namespace that violate `level`.
 async fn broken(shared: &ServerState, namespace: &str, level: LevelVersion) -> Vec<String> {
     let Ok(view) = shared.storage.read(Freshness::Any).await else {
         return vec!["failed to list pods while checking new PodSecurity enforce level".to_owned()];
     };
     let (prefix, mut owners) = (object::prefix(&POD, namespace), HashSet::new());
-    // Pods of one workload are alike: one of each comes first.
+    // Pods of one workload are alike, so check one pod per owner first.
     let (first, others): (Vec<_>, Vec<_>) =
         view.range(&prefix, None).partition(|&record| owner(record).is_none_or(|owner| owners.insert(owner)));
     let (started, total) = (Instant::now(), first.len() + others.len());

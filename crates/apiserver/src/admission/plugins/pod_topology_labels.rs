@@ -9,10 +9,10 @@ use store::View;
 
 use crate::object;
 
-/// Labels of a node that its pods inherit.
+/// The node labels that are copied to its pods.
 const TOPOLOGY: [&str; 2] = ["topology.kubernetes.io/region", "topology.kubernetes.io/zone"];
 
-/// Labels a binding, or a pod that is made for a node, with where that is.
+/// Copies a node's topology labels to a binding, or to a pod that is created with `nodeName`.
 pub(crate) fn inherit(binding: &mut Value, node: &Value) {
     for name in TOPOLOGY {
         if let Some(value) = meta::label(node, name) {
@@ -21,7 +21,7 @@ pub(crate) fn inherit(binding: &mut Value, node: &Value) {
     }
 }
 
-/// A pod that is made for a node knows where that is, as one that is bound to it.
+/// Copies the node's topology labels to a pod that is created with `nodeName`, as a binding would.
 pub(super) fn place(view: &View, pod: &mut Value) {
     let key = object::key(&NODE, "", text(pod, "/spec/nodeName"));
     if let Some(node) = view.get(&key) {

@@ -46,17 +46,17 @@ pub(super) fn priority(view: &View, pod: &mut Value) -> Guards {
     Ok(guards)
 }
 
-/// The class of pods that name none; the least of several, which may be there for a moment.
+/// Returns the global default PriorityClass. If there are briefly several, the lowest value wins.
 fn default_class(view: &View) -> Option<Value> {
     let prefix = object::prefix(&PRIORITY_CLASS, "");
     let classes = view.range(&prefix, None).map(|record| object::decode(record));
     classes.filter(|class| is_true(class, "/globalDefault")).min_by_key(priority_class::value)
 }
 
-/// One class alone is that of pods that name none.
+/// Checks that at most one PriorityClass is the global default.
 ///
 /// # Errors
-/// 403 where there is another.
+/// 403 if another class is already the default.
 pub(super) fn only_default(view: &View, class: &Value) -> Result<(), ApiError> {
     let other = default_class(view).filter(|other| meta::name(other) != meta::name(class));
     match other.filter(|_| is_true(class, "/globalDefault")) {

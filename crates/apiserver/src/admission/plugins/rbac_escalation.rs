@@ -5,10 +5,10 @@ use serde_json::Value;
 
 use crate::{request::Request, state::ServerState, status::ApiError};
 
-/// Nobody grants what he does not hold: the check of a role or binding that is written.
+/// Prevents privilege escalation: a user who writes a role or binding must hold the permissions that it grants.
 ///
 /// # Errors
-/// 403, or 404 where a binding names a role that is not there.
+/// 403 on escalation, 404 if a binding references a missing role.
 pub(super) fn escalation(
     shared: &ServerState,
     request: &Request,

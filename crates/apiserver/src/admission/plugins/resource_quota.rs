@@ -1,9 +1,9 @@
-//! ResourceQuota: what a write counts for goes into the same transaction as the write, so that no number of clients at once
-//! gets past a quota. Main functions: `charge` and `turn`. Spec: <https://kubernetes.io/docs/concepts/policy/resource-quotas/>.
+//! The ResourceQuota admission plugin. Usage is charged in the same transaction as the write, so concurrent clients
+//! cannot exceed a quota. See <https://kubernetes.io/docs/concepts/policy/resource-quotas/>.
 //!
-//! Counting down is the controller's: it sums up anew when something goes. A write that was decided before there was a quota,
-//! and arrives after, would be counted by neither: the flag of a namespace changes with each new quota, and every write that can
-//! count is guarded by it.
+//! The quota controller releases usage by recalculating it after a deletion. Neither would count a write that was
+//! prepared before a quota existed and committed afterwards. To prevent this, every new quota changes a per-namespace
+//! flag, and every write that can be charged has a precondition on that flag.
 
 use std::{
     collections::hash_map::DefaultHasher,
@@ -29,10 +29,10 @@ use crate::{
     status::ApiError,
 };
 
-/// Waits for the other writers of this node whose objects of this kind the namespace's quotas count too; `None` where none does.
+/// Takes this node's quota lock for the namespace. Returns `None` if no quota there tracks `kind`.
 ///
 /// # Errors
-/// Where the store cannot be read.
+/// Fails if the store cannot be read.
 pub(crate) async fn turn(
     shared: &ServerState,
     kind: &'static Kind,
@@ -55,12 +55,12 @@ pub(crate) async fn turn(
     Ok(Some(Arc::clone(&shared.lanes.0[lane]).lock_owned().await))
 }
 
-/// Whether a change of an object can count for more than before: that of a Service or a claim, and a pod's new size.
+/// Returns whether an update can increase usage, which applies to Services, claims and pod resizes.
 pub(crate) fn grows(kind: &Kind, part: &str) -> bool {
     let is = |known: &Kind| std::ptr::eq(kind, known);
     match part {
         "" => is(&SERVICE) || is(&PERSISTENT_VOLUME_CLAIM),
-        // Tells what the claim has been given while it asked for more.
+        // The status holds the resources allocated to the claim during an expansion.
         "status" => is(&PERSISTENT_VOLUME_CLAIM),
         part => part == "resize",
     }
@@ -70,10 +70,11 @@ fn flag(namespace: &str) -> Key {
     format!("quota/{namespace}").into()
 }
 
-/// Counts a written object, served form; `old` is what it was. What was read becomes guards, what is counted operations.
+/// Charges an object (in its served version) to the namespace's quotas. `old` is the previous object. Returns
+/// preconditions on what was read and the operations that update usage.
 ///
 /// # Errors
-/// 403 where it does not fit.
+/// 403 if a quota would be exceeded.
 pub fn charge(
     view: &View,
     request: &Request,

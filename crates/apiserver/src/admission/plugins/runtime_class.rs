@@ -9,7 +9,7 @@ use store::View;
 
 use super::pod::{Guards, push, read, refused};
 
-/// A pod bears what its runtime costs, and goes where that is.
+/// Applies the overhead and scheduling constraints of the pod's RuntimeClass.
 pub(super) fn runtime_class(view: &View, pod: &mut Value) -> Guards {
     let name = text(pod, "/spec/runtimeClassName").to_owned();
     let found = read(view, &RUNTIME_CLASS, "", &name);

@@ -18,13 +18,14 @@ use crate::status::ApiError;
 pub mod default_account;
 pub(crate) mod mountable_secrets;
 
-/// Where containers find their token.
+/// Mount path of the ServiceAccount token in containers.
 const TOKEN_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// Beginning of the name of the volume with it.
+/// Name prefix of the token volume.
 const TOKEN_VOLUME: &str = "kube-api-access-";
 
-/// Seconds a token is good for: what clients older than projected tokens are told of, upstream's odd number.
+/// Token lifetime in seconds. Upstream uses this odd value for compatibility with clients that predate projected
+/// tokens.
 const TOKEN_SECONDS: i64 = 3607;
 
 pub(super) fn service_account(view: &View, pod: &mut Value) -> Guards {
@@ -51,17 +52,17 @@ pub(super) fn service_account(view: &View, pod: &mut Value) -> Guards {
     Ok(vec![guard])
 }
 
-/// A container that is added to a pod names only secrets that the pod may name.
+/// Checks that added ephemeral containers reference only mountable secrets.
 ///
 /// # Errors
-/// 403 where not.
+/// 403 if they do not.
 pub(crate) fn extend(view: &View, pod: &Value) -> Result<(), ApiError> {
     let account = read(view, &SERVICE_ACCOUNT, meta::namespace(pod), text(pod, "/spec/serviceAccountName"));
     let Some((account, _)) = account else { return Ok(()) };
     mountable_secrets::check(&account, pod, mountable_secrets::EPHEMERAL).map_err(|why| refused(pod, &why))
 }
 
-/// A pod that mirrors what a node runs by itself leads to nothing in the cluster.
+/// Checks that a mirror pod references no ServiceAccount, secret or token.
 fn mirrors(pod: &Value) -> Result<(), ApiError> {
     if !text(pod, "/spec/serviceAccountName").is_empty() {
         return Err(refused(pod, "a mirror pod may not reference service accounts"));
@@ -77,7 +78,7 @@ fn mirrors(pod: &Value) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// The pod decides, else its account; who says nothing has one.
+/// The pod's setting takes precedence over the ServiceAccount's. The default is `true`.
 fn mounts_token(pod: &Value, account: &Value) -> bool {
     let said = |object: &Value, pointer: &str| object.pointer(pointer).and_then(Value::as_bool);
     let field = "automountServiceAccountToken";

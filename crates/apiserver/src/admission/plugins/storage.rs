@@ -1,6 +1,7 @@
-//! What the cluster adds to new claims and volumes, and how large a claim may be, and become. Main functions: [`complete_claim`],
-//! [`keep_to_ranges`], [`grow`]. Spec: <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/>
-//! (DefaultStorageClass, StorageObjectInUseProtection, PersistentVolumeClaimResize, LimitRanger).
+//! Admission for PersistentVolumeClaims and PersistentVolumes: defaults, finalizers, size limits and expansion.
+//!
+//! Implements DefaultStorageClass, StorageObjectInUseProtection, PersistentVolumeClaimResize and LimitRanger. See
+//! <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/>.
 
 use api::{
     kinds::{
@@ -21,10 +22,10 @@ use crate::{object, status::ApiError};
 
 type Guards = Result<Vec<Guard>, ApiError>;
 
-/// A claim that names no class is of the default one, where there is one, and goes only when no pod uses it.
+/// Adds the protection finalizer to a claim, and sets the default StorageClass if the claim has no class.
 ///
 /// # Errors
-/// None: without a class a claim waits for one.
+/// Never fails. A claim without a class waits for one.
 pub(super) fn complete_claim(view: &View, claim: &mut Value) -> Guards {
     if fit::class(claim).is_none() {
         let prefix = object::prefix(&STORAGE_CLASS, "");
@@ -42,19 +43,19 @@ pub(super) fn protect_claim(claim: &mut Value) -> Guards {
     Ok(Vec::new())
 }
 
-/// A volume goes only when no claim has it.
+/// Adds the finalizer that keeps a volume while a claim uses it.
 ///
 /// # Errors
-/// None.
+/// Never fails.
 pub(super) fn complete_volume(_: &View, volume: &mut Value) -> Guards {
     protect(volume, persistent_volume::PROTECTION);
     Ok(Vec::new())
 }
 
-/// A class of attributes goes only when no claim or volume has it.
+/// Adds the finalizer that keeps a VolumeAttributesClass while a claim or volume uses it.
 ///
 /// # Errors
-/// None.
+/// Never fails.
 pub(super) fn complete_attributes(_: &View, class: &mut Value) -> Guards {
     protect(class, volume_attributes_class::PROTECTION);
     Ok(Vec::new())
@@ -68,10 +69,10 @@ fn protect(object: &mut Value, finalizer: &str) {
     }
 }
 
-/// A claim keeps to the ranges of its namespace.
+/// Checks a claim against the LimitRanges of its namespace.
 ///
 /// # Errors
-/// 403 where not.
+/// 403 if it violates one.
 pub(super) fn keep_to_ranges(view: &View, claim: &Value) -> Guards {
     let prefix = object::prefix(&LIMIT_RANGE, meta::namespace(claim));
     let check = |record: &std::sync::Arc<store::Record>| {
@@ -85,10 +86,10 @@ fn refused(claim: &Value, why: &str) -> ApiError {
     ApiError::forbidden(&PERSISTENT_VOLUME_CLAIM, meta::name(claim), why)
 }
 
-/// A claim that changes keeps to the ranges, and grows where its class lets it.
+/// Checks an updated claim against the LimitRanges, and allows expansion only if its StorageClass does.
 ///
 /// # Errors
-/// 403 where not.
+/// 403 if the update is not allowed.
 pub(super) fn grow(view: &View, old: &Value, new: &Value) -> Guards {
     if meta::is_being_deleted(old) {
         return Ok(Vec::new());

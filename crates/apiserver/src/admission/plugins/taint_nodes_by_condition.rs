@@ -1,5 +1,6 @@
-//! A new node takes no pods before it has said that it is ready. Main function: [`complete`]. The controller of nodes takes the
-//! taint away then. Spec: <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/#taintnodesbycondition>.
+//! Taints new nodes so that no pods are scheduled before the node is Ready. The node controller then removes the taint.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/#taintnodesbycondition>.
 
 use api::kinds::read::{child, items, text};
 use serde_json::{Value, json};
@@ -9,10 +10,10 @@ use crate::status::ApiError;
 
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 
-/// Taints it, unless it is.
+/// Adds the not-ready taint if it is missing.
 ///
 /// # Errors
-/// None.
+/// Never fails.
 pub(super) fn complete(_: &View, node: &mut Value) -> Result<Vec<Guard>, ApiError> {
     let same = |taint: &Value| text(taint, "/key") == NOT_READY && text(taint, "/effect") == "NoSchedule";
     if !items(node, "/spec/taints").iter().any(same)

@@ -1,4 +1,4 @@
-//! One question to a webhook, and what its answer says. Main function: [`ask`].
+//! Calls an admission webhook and parses its response.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
@@ -8,21 +8,21 @@ use crate::{
     state::{ServerState, webhooks::Webhook},
 };
 
-/// What a webhook says.
+/// A webhook's response.
 #[derive(Debug, Default)]
 pub(super) struct Answer {
     pub(super) allowed: bool,
-    /// Why not.
+    /// The reason for a denial.
     pub(super) status: Value,
-    /// What it changes, as a JSON Patch.
+    /// The mutation, as a JSON Patch.
     pub(super) patch: Option<Vec<u8>>,
     pub(super) warnings: Vec<String>,
 }
 
-/// Asks, within the webhook's time.
+/// Calls the webhook with its configured timeout.
 ///
 /// # Errors
-/// Why there is no answer.
+/// The reason that the call failed.
 pub(super) async fn ask(shared: &ServerState, webhook: &Webhook, review: &Value, uid: &str) -> Result<Answer, String> {
     let trust = Trust { authority: &webhook.authority, ..Trust::default() };
     let body = Outside::of(&webhook.client)?.ask(shared, trust, webhook.seconds, review).await?;
@@ -30,7 +30,7 @@ pub(super) async fn ask(shared: &ServerState, webhook: &Webhook, review: &Value,
 }
 
 fn read(body: &[u8], uid: &str) -> Result<Answer, String> {
-    let review: Value = serde_json::from_slice(body).map_err(|error| format!("its answer cannot be read: {error}"))?;
+    let review: Value = serde_json::from_slice(body).map_err(|error| format!("cannot parse the response: {error}"))?;
     let response = review.get("response").ok_or("it returned response without a response")?;
     if response["uid"] != uid {
         return Err(format!("expected response.uid={uid:?}, got {}", response["uid"]));
@@ -39,7 +39,7 @@ fn read(body: &[u8], uid: &str) -> Result<Answer, String> {
     let patch = match (said("patch"), said("patchType")) {
         ("", _) => None,
         (patch, "JSONPatch") => {
-            Some(STANDARD.decode(patch).map_err(|error| format!("its patch cannot be read: {error}"))?)
+            Some(STANDARD.decode(patch).map_err(|error| format!("cannot decode the patch: {error}"))?)
         }
         (_, other) => return Err(format!("unsupported patch type {other:?}")),
     };

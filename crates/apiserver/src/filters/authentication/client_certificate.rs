@@ -19,9 +19,9 @@ pub(super) fn authenticate<'a>(
                 return Ok(Some(Arc::clone(&certificate.user)));
             }
             (Some(Ok(certificate)), None) => {
-                debug!(user = certificate.user.name, "revoked or outdated client certificate refused");
+                debug!(user = certificate.user.name, "rejected revoked or outdated client certificate");
             }
-            (Some(Err(error)), None) => debug!(%error, "client certificate refused"),
+            (Some(Err(error)), None) => debug!(%error, "rejected client certificate"),
             (None, _) | (_, Some(_)) => {}
         }
         Ok(None)

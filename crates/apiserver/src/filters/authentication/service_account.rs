@@ -23,7 +23,8 @@ pub(super) fn authenticate<'a>(
     })
 }
 
-/// What this node has is tried first; a token bound to something newer gets a second chance on the newest state.
+/// Validates a token against local state first. If that fails, retries with a linearizable read, because the token may
+/// be bound to a newer object.
 async fn of_token(shared: &Arc<ServerState>, token: &str) -> Result<Option<User>, ApiError> {
     let now = clock::now();
     let mut refused = None;
@@ -43,7 +44,7 @@ async fn of_token(shared: &Arc<ServerState>, token: &str) -> Result<Option<User>
         }
     }
     if let Some(error) = refused.filter(|e| !matches!(e, TokenError::Token(VerifyError::Other))) {
-        debug!(%error, "bearer token refused");
+        debug!(%error, "rejected bearer token");
     }
     Ok(None)
 }

@@ -1,4 +1,4 @@
-//! Lines as they are written, on all nodes. Main type: [`Live`].
+//! Follows container logs on all nodes.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -18,28 +18,28 @@ use crate::{
     status::ApiError,
 };
 
-/// How often nodes are looked for that are new, or back.
+/// Interval for connecting to new or recovered nodes.
 const LOOK_PERIOD: Duration = Duration::from_secs(5);
 
-/// A part of a node's answer; `None` at its end.
+/// A node name and a part of its response, or `None` at the end of the response.
 type Part = (String, Option<Result<Bytes, RecordsError>>);
 
-/// What who follows is told.
+/// An update for a client that follows logs.
 pub(in crate::monitoring) enum News {
-    /// Some lines of one node.
+    /// Lines from one node.
     Lines(Answer),
     /// A node's lines are missing from now on.
     Warning(String),
 }
 
-/// What nodes are being followed.
+/// A merged live stream of the nodes' logs.
 pub(in crate::monitoring) struct Live {
     records: Arc<dyn Records>,
     question: Question,
     parts: SelectAll<BoxStream<'static, Part>>,
-    /// Who is followed, and from when on whoever is not would be.
+    /// Each node's connection state and the time to resume from.
     nodes: BTreeMap<String, Followed>,
-    /// To be told first.
+    /// Warnings to send before any more lines.
     warnings: Vec<String>,
 }
 
@@ -50,10 +50,10 @@ struct Followed {
 }
 
 impl Live {
-    /// Begins to follow; every node that answers has heard of it on return, so that no line from `since` on is missed.
+    /// Starts following. On return every reachable node has subscribed, so no line after `since` is missed.
     ///
     /// # Errors
-    /// 400 where the question is none.
+    /// 400 if the query is invalid.
     pub(in crate::monitoring) async fn open(
         records: &Arc<dyn Records>,
         question: &Question,
@@ -63,12 +63,12 @@ impl Live {
         let (parts, nodes) = (SelectAll::new(), BTreeMap::new());
         let mut live = Self { records: records.clone(), question, parts, nodes, warnings: Vec::new() };
         live.look().await?;
-        // Who asks has the same told of what was written before.
+        // The caller's search for earlier lines reports the same warnings.
         live.warnings.clear();
         Ok(live)
     }
 
-    /// Asks the nodes that are not followed yet.
+    /// Connects to the nodes that are not being followed.
     async fn look(&mut self) -> Result<(), ApiError> {
         let since = self.question.since.unwrap_or_default();
         let mut closed = self.records.nodes();
@@ -86,7 +86,7 @@ impl Live {
         let asking = asked.into_iter().map(|(node, since)| {
             let (records, question) = (self.records.clone(), Question { since: Some(since), ..self.question.clone() });
             async move {
-                let late = || RecordsError::Unreachable("it did not answer in time".to_owned());
+                let late = || RecordsError::Unreachable("it did not respond in time".to_owned());
                 let opened = timeout(fan_out::PATIENCE, open(&*records, &node, question)).await;
                 (node, opened.unwrap_or_else(|_| Err(late())))
             }
@@ -114,7 +114,7 @@ impl Live {
         }
     }
 
-    /// What is written and what goes missing, without end.
+    /// Returns an endless stream of lines and warnings.
     pub(in crate::monitoring) fn news(self) -> impl Stream<Item = News> + Send {
         let mut ticks = interval(LOOK_PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -126,7 +126,7 @@ impl Live {
                 let found = tokio::select! {
                     Some((node, part)) = live.parts.next() => live.take(&node, part),
                     _ = ticks.tick() => {
-                        // The question was good a moment ago.
+                        // The query has already been validated.
                         let _ = live.look().await;
                         None
                     }
@@ -141,7 +141,7 @@ impl Live {
     fn take(&mut self, node: &str, part: Option<Result<Bytes, RecordsError>>) -> Option<Answer> {
         let read = match part {
             Some(part) => part.and_then(|part| fan_out::read::<Answer>(&part)).map_err(|error| error.to_string()),
-            None => Err("it stopped".to_owned()),
+            None => Err("its stream ended".to_owned()),
         };
         let answer = read.inspect_err(|why| self.lost(node, why)).ok()?;
         let last =
@@ -153,7 +153,7 @@ impl Live {
     }
 }
 
-/// A node's parts, after the first: it tells that nothing is missed from then on.
+/// Opens a node's stream and consumes the first part, which confirms the subscription.
 async fn open(
     records: &dyn Records,
     node: &str,
@@ -163,6 +163,6 @@ async fn open(
     match parts.next().await {
         Some(Ok(_)) => Ok(parts),
         Some(Err(error)) => Err(error),
-        None => Err(RecordsError::Unreachable("it hung up".to_owned())),
+        None => Err(RecordsError::Unreachable("it closed the connection".to_owned())),
     }
 }

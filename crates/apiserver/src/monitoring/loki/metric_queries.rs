@@ -1,6 +1,6 @@
-//! Lines counted: `sum by (level) (count_over_time({app="web"}[1m]))`. Main functions: [`instant`], [`range`].
+//! LogQL metric queries, such as `sum by (level) (count_over_time({app="web"}[1m]))`.
 //!
-//! Nodes count their own lines; what a query makes of the counts is Prometheus' language, and worked out as such.
+//! Each node counts its own lines. The rest of the query is evaluated as PromQL over those counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,15 +26,15 @@ use crate::{
     status::ApiError,
 };
 
-/// Steps of a range, where it does not say how far apart they are; Loki's own.
+/// The default number of steps in a range, as in Loki.
 const STEPS_DEFAULT: i64 = 250;
 
-/// Most steps of a range; Loki's own.
+/// The maximum number of steps in a range, as in Loki.
 const STEPS_MAX: i64 = 11_000;
 
 const NANOS: i64 = 1_000_000;
 
-/// What a query says at one moment.
+/// Evaluates an instant query.
 pub(super) async fn instant(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
     let now = clock::now();
     let at = times::time(&asked.query, "time", now)?.unwrap_or(now);
@@ -42,7 +42,7 @@ pub(super) async fn instant(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, A
     run(asked, query, (QueryKind::Instant, grid)).await
 }
 
-/// What it says over a range.
+/// Evaluates a range query.
 pub(super) async fn range(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
     run(asked, query, (QueryKind::Range, grid(asked)?)).await
 }
@@ -55,20 +55,20 @@ fn grid(asked: &Asked<'_>) -> Result<Grid, ApiError> {
         Some(text) => {
             let seconds = text.parse().ok().or_else(|| Some(text.parse::<SignedDuration>().ok()?.as_secs_f64()));
             let step = seconds.map(|seconds: f64| (seconds * 1000.0) as i64).filter(|step| *step > 0);
-            step.ok_or_else(|| ApiError::bad_request(format!("step: {text:?} is no duration such as 15s")))?
+            step.ok_or_else(|| ApiError::bad_request(format!("step: {text:?} is not a duration such as 15s")))?
         }
     };
     let count = (end - start).div_euclid(step) + 1;
     match usize::try_from(count) {
         Ok(count) if count as i64 <= STEPS_MAX => Ok(Grid { start, step, count }),
         Ok(_) => {
-            Err(ApiError::bad_request(format!("step: there are more than {STEPS_MAX} of them: give a larger one")))
+            Err(ApiError::bad_request(format!("step: the range has more than {STEPS_MAX} steps; use a larger step")))
         }
-        Err(_) => Err(ApiError::bad_request("end: it is before start")),
+        Err(_) => Err(ApiError::bad_request("end: must not be before start")),
     }
 }
 
-/// How many bytes were written in a time, by the labels that are asked for.
+/// Returns the bytes logged in the time range, grouped by the requested labels.
 pub(super) async fn volume(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
     let (since, until) = span(asked)?;
     let range = until.duration_since(since).as_secs().max(1);
@@ -76,7 +76,7 @@ pub(super) async fn volume(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, Ap
     run(asked, &of_volume(asked, query, range)?, (QueryKind::Instant, grid)).await
 }
 
-/// The same for each step.
+/// Like [`volume`], but for each step.
 pub(super) async fn volumes(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
     range(asked, &of_volume(asked, query, (grid(asked)?.step / 1000).max(1))?).await
 }
@@ -107,7 +107,7 @@ async fn run(asked: &Asked<'_>, query: &str, (kind, grid): (QueryKind, Grid)) ->
         drop(series);
         budget.release_to(value.bytes());
         if let Value::Vector(rows) = &mut value {
-            // The name was only ours.
+            // The metric name is only an internal placeholder.
             rows.iter_mut().for_each(|row| drop(row.labels.remove(NAME)));
         }
         encode::response(value, (kind, grid), &Vec::from_iter(warnings), budget)
@@ -181,14 +181,14 @@ impl Fetched {
             let counts =
                 counts.map_err(|error| QueryError::Failed(format!("a node's counts cannot be read: {error}")))?;
             if counts.late {
-                warnings.insert("some logs were not read in time: ask for less time, or for fewer pods".to_owned());
+                warnings.insert("some logs were not read in time; use a shorter time range or select fewer pods".to_owned());
             }
             for one in counts.series {
                 let mut labels = labels(&one.source, one.is_error);
                 labels.insert(NAME.to_owned(), name.to_owned());
                 labels.extend(level.map(|label| (label.to_owned(), one.level)));
                 budget.reserve(labels_bytes(&labels) + grid.count * POINT_BYTES)?;
-                // A step in which nothing was written has no value.
+                // A step without any lines has no value.
                 let points = all.entry(labels).or_insert_with(|| grid.times().map(|at| (at, None)).collect());
                 for (step, value) in one.values.into_iter().filter(|(_, value)| *value > 0) {
                     // The step comes from another node, so it may be out of range.

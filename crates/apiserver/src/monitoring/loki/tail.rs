@@ -1,7 +1,8 @@
-//! Loki's live tail: the newest lines, then all that are written, as messages of a WebSocket. Main function: [`messages`].
-//! Spec: <https://grafana.com/docs/loki/latest/reference/loki-http-api/#stream-logs>.
+//! Loki's live tail: sends the latest lines and then all new ones as WebSocket messages. See
+//! <https://grafana.com/docs/loki/latest/reference/loki-http-api/#stream-logs>.
 //!
-//! Left out: events, which `/mesh/v1/events` follows, and which nodes are missing, for which its messages have no place.
+//! Events cannot be tailed; `/mesh/v1/events` follows them. Missing nodes are not reported, because the message format
+//! has no field for warnings.
 
 use std::future::ready;
 
@@ -26,7 +27,7 @@ use crate::{
     status::ApiError,
 };
 
-/// The messages, for as long as who asks is trusted.
+/// Returns the message stream, which ends when the caller's credentials are no longer valid.
 pub(in crate::monitoring) async fn messages(asked: Asked<'_>) -> Result<BoxStream<'static, Bytes>, ApiError> {
     let ((since, _), now) = (span(&asked)?, clock::now());
     let lines = question(&asked).await?;
@@ -34,7 +35,7 @@ pub(in crate::monitoring) async fn messages(asked: Asked<'_>) -> Result<BoxStrea
         Question { limit: limit(&asked)?, newest: true, since: Some(since), until: Some(now), ..lines.clone() };
     let (records, permit) = (asked.shared.archive.records()?, asked.tenant.stream()?);
     let deleted = permissions::any_deleted(&asked, &lines.created).await?;
-    // Followed first, so that no line falls between the two.
+    // Start following first, so that no line is lost between the search and the live stream.
     let live = Live::open(&records, &lines, now).await?.news().filter_map(|news| {
         ready(match news {
             News::Lines(found) => Some(found),
@@ -55,7 +56,7 @@ async fn question(asked: &Asked<'_>) -> Result<Question, ApiError> {
     let (matchers, filters) = logql::parse(query).map_err(|error| refused(&error))?;
     match Scope::of(asked, matchers, filters, false).await? {
         Scope { lines: Some(lines), events: None } => Ok(lines),
-        _ => Err(ApiError::bad_request("events are not tailed: follow them with `mesh events -f`")),
+        _ => Err(ApiError::bad_request("events cannot be tailed; follow them with `mesh events -f`")),
     }
 }
 
@@ -70,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_has_lines_by_stream_the_oldest_first() {
+    fn message_groups_lines_by_stream_oldest_first() {
         let line =
             |second: u8| Line { time: format!("1970-01-01T00:00:0{second}Z"), text: "a".into(), ..Line::default() };
         let sources = vec![Source { pod: "p".into(), ..Source::default() }];

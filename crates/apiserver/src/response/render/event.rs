@@ -1,4 +1,4 @@
-//! Writes watch events, one JSON document a line, or one frame in protobuf; each is encoded once for all its watchers.
+//! Renders watch events as JSON lines or protobuf frames. Each event is encoded once for all watchers.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -12,10 +12,10 @@ use crate::{
     response::cache::Form,
 };
 
-/// Ends the initial state of a streaming list.
+/// The annotation on the bookmark that ends the initial events of a streaming list.
 const INITIAL_END: &str = "k8s.io/initial-events-end";
 
-/// Writes changes for one watcher.
+/// Renders the events of one watch.
 #[derive(Debug)]
 pub struct EventWriter {
     renderer: Renderer,
@@ -23,13 +23,13 @@ pub struct EventWriter {
 }
 
 impl EventWriter {
-    /// A Table's columns go with the first event only.
+    /// Creates a writer. For Tables, only the first event includes the column definitions.
     #[must_use]
     pub fn new(renderer: Renderer) -> Self {
         Self { renderer, headed: false }
     }
 
-    /// One chunk with all the changes.
+    /// Renders all changes into one chunk.
     #[must_use]
     pub fn write(&mut self, changes: &[Change]) -> Bytes {
         match changes {
@@ -48,7 +48,7 @@ impl EventWriter {
         }
     }
 
-    /// An event whose object is no record.
+    /// Renders an event whose object is not a store record.
     fn made(&self, kind: &str, object: &Value) -> Bytes {
         match self.renderer.format.encoding {
             Encoding::Protobuf => api::protobuf::frame(kind, &[&encode(Encoding::Protobuf, object)]).into(),

@@ -1,4 +1,4 @@
-//! Writes lists: items are joined as bytes, in chunks, as fast as the client takes them.
+//! Renders lists by concatenating encoded items into chunks as the client reads them.
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -13,11 +13,11 @@ use crate::{
     request::Items,
 };
 
-/// Bytes of an answer that is sent whole, with its length.
+/// Responses up to this size are sent in one piece, with a `Content-Length`.
 const WHOLE_BYTES: usize = 128 << 10;
 
 impl Renderer {
-    /// A list, whole or in chunks.
+    /// Renders a list as a complete or a chunked body.
     #[must_use]
     pub fn list(self, items: Items) -> ReplyBody {
         match (self.format.shape, self.format.encoding) {
@@ -50,7 +50,7 @@ impl Renderer {
         ReplyBody::Stream(stream::iter([first]).chain(rest).boxed())
     }
 
-    /// Kind and `apiVersion` of a list.
+    /// Returns the list's kind and `apiVersion`.
     pub(super) fn list_kind(&self) -> (&'static str, String) {
         match self.format.shape {
             Shape::Partial => ("PartialObjectMetadataList", "meta.k8s.io/v1".to_owned()),
@@ -68,7 +68,7 @@ impl Renderer {
     }
 }
 
-/// A list on its way out.
+/// The state of a list that is being sent.
 struct Chunks {
     renderer: Renderer,
     items: Items,
@@ -105,7 +105,7 @@ impl Chunks {
         Some(out.into())
     }
 
-    /// What the next records take at most, up to the one with which they have a number of bytes.
+    /// Returns an upper bound on the size of the next records, up to the one that reaches `bytes`.
     fn bound(&self, bytes: usize) -> usize {
         let mut all = 0;
         for record in &self.items.records[self.at..] {

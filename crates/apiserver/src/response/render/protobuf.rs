@@ -1,5 +1,5 @@
-//! Writes answers in protobuf: objects in their envelopes, lists joined of messages, frames of watches.
-//! A record's message is made once and shared by all that list or watch it. Main entry: [`list`].
+//! Renders objects, lists and watch frames as protobuf. A record's message is encoded once and shared by all lists and
+//! watches.
 
 use std::sync::Arc;
 
@@ -16,17 +16,18 @@ use crate::{
     response::cache::Form,
 };
 
-/// Bytes of messages made at a time, before others have their turn; a list that fits is sent with its length.
+/// Bytes to encode before yielding to other tasks. A smaller list is sent with a `Content-Length`.
 const TURN_BYTES: usize = 256 << 10;
 
 impl Renderer {
-    /// One stored object. It is not shared: what a dry run would have stored has the name and revision of what is stored.
+    /// Renders one stored object. It is not cached, because a dry-run result has the same key and revision as the
+    /// stored object.
     pub(super) fn envelope(&self, record: &Record) -> Bytes {
         let message = self.make_message(record, record.modified);
         [&*self.envelope_head(message.len()), &message, protobuf::TAIL].concat().into()
     }
 
-    /// A frame of a watch with one event.
+    /// Renders a watch frame with one event.
     pub(super) fn frame(&self, event: &str, record: &Record, revision: Revision) -> Bytes {
         let message = self.make_message(record, revision);
         protobuf::frame(event, &[&self.envelope_head(message.len()), &message, protobuf::TAIL]).into()
@@ -39,7 +40,7 @@ impl Renderer {
         }
     }
 
-    /// The message of a record of the store, as an item of a list.
+    /// Returns the cached message of a record, for use as a list item.
     fn message(&self, record: &Arc<Record>) -> Bytes {
         let make = || self.make_message(record, record.modified).into();
         self.cache.get(self.key(record, record.modified, Form::Object), make)
@@ -51,13 +52,14 @@ impl Renderer {
         match (self.format.shape, self.kind.ty()) {
             (Shape::Partial, _) => protobuf::partial(&value),
             (_, Some(ty)) => protobuf::message(ty, &value),
-            // Every kind has its facts, as a test of theirs holds.
+            // Unreachable: a test checks that every kind has a schema.
             (_, None) => Vec::new(),
         }
     }
 }
 
-/// A list, whole or in chunks. Its length stands at its start, so all messages are made before the first byte is sent.
+/// Renders a list as a complete or a chunked body. The length comes first, so all messages are encoded before anything
+/// is sent.
 pub(super) fn list(renderer: Renderer, items: Items) -> ReplyBody {
     let mut list = List { messages: Vec::with_capacity(items.records.len()), renderer, items };
     if list.make() {
@@ -72,7 +74,7 @@ pub(super) fn list(renderer: Renderer, items: Items) -> ReplyBody {
     ReplyBody::Stream(stream::once(chunks).flatten().boxed())
 }
 
-/// A list on its way out.
+/// The state of a list that is being sent.
 struct List {
     renderer: Renderer,
     items: Items,
@@ -80,7 +82,7 @@ struct List {
 }
 
 impl List {
-    /// Makes the messages of some more items; whether that were all.
+    /// Encodes the next batch of items. Returns `true` when all are encoded.
     fn make(&mut self) -> bool {
         let mut made = 0;
         while let Some(record) = self.items.records.get(self.messages.len()) {

@@ -1,12 +1,13 @@
-//! `meta.k8s.io/v1 Table`: what `kubectl get` prints.
-//! Spec: <https://kubernetes.io/docs/reference/using-api/api-concepts/#receiving-resources-as-tables>.
+//! Renders `meta.k8s.io/v1 Table`, which `kubectl get` prints.
+//!
+//! See <https://kubernetes.io/docs/reference/using-api/api-concepts/#receiving-resources-as-tables>.
 
 use serde_json::{Value, json};
 
 use super::{Renderer, list_metadata, partial};
 use crate::{object, request::Items, status::ApiError};
 
-/// What a row carries beside its cells.
+/// What a row includes in addition to its cells.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Include {
     /// Nothing.
@@ -19,10 +20,10 @@ pub enum Include {
 }
 
 impl Include {
-    /// Reads `includeObject`.
+    /// Parses `includeObject`.
     ///
     /// # Errors
-    /// 400 for another value.
+    /// 400 for an unknown value.
     pub fn parse(text: Option<&str>) -> Result<Self, ApiError> {
         match text {
             None | Some("Metadata") => Ok(Self::Metadata),
@@ -33,14 +34,14 @@ impl Include {
     }
 }
 
-/// Table of one served object.
+/// Returns the Table for one served object.
 #[must_use]
 pub fn of_one(renderer: &Renderer, object: &Value) -> Value {
     let metadata = json!({ "resourceVersion": object["metadata"]["resourceVersion"] });
     table(renderer, metadata, vec![row(renderer, object)])
 }
 
-/// Table of a list.
+/// Returns the Table for a list.
 #[must_use]
 pub fn of_list(renderer: &Renderer, items: &Items) -> Value {
     let rows = items.records.iter().map(|record| row(renderer, &object::served(renderer.kind, record)));

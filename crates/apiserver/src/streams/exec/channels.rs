@@ -1,4 +1,4 @@
-//! A command's streams over a WebSocket: a message a stream's bytes, the first byte is the stream's number. Main item: [`serve`].
+//! Exec and attach over a WebSocket. The first byte of each message is the stream number, and the rest is data.
 
 use std::io;
 
@@ -18,26 +18,26 @@ use crate::{
     },
 };
 
-/// Only the newest can end the input.
+/// Only version 5 can close stdin.
 const V5: &str = "v5.channel.k8s.io";
 const V4: &str = "v4.channel.k8s.io";
 const V4_TEXT: &str = "v4.base64.channel.k8s.io";
 const V1: &str = "channel.k8s.io";
 const V1_TEXT: &str = "base64.channel.k8s.io";
 
-/// All of them.
+/// All supported subprotocols.
 pub(super) const PROTOCOLS: &[&str] = &[V5, V4, V4_TEXT, V1, V1_TEXT, UNNAMED];
 
-/// For clients that know text only: bytes are base64, numbers are digits.
+/// Subprotocols for text-only clients: data is base64 and stream numbers are ASCII digits.
 const IN_TEXT: [&str; 2] = [V4_TEXT, V1_TEXT];
 
-/// They tell the end by a Status.
+/// Subprotocols that report the exit as a Status.
 const WITH_STATUS: [&str; 3] = [V5, V4, V4_TEXT];
 
-/// The number that ends another stream, of version 5.
+/// The version 5 channel whose messages close another stream.
 const CLOSE: u8 = 255;
 
-/// Speaks with a client until the command ends or the client goes.
+/// Serves a client until the command exits or the client disconnects.
 pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
     io: S,
     protocol: &'static str,
@@ -53,12 +53,12 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
     let reading = async {
         while let Some(message) = reader.next().await? {
             match message {
-                // One that is not taken is followed by another.
+                // It is safe to drop a ping, because another will follow.
                 Message::Ping(payload) => drop(pongs.try_send(payload)),
                 Message::Data(data) => {
                     if let Some(message) = incoming(&data, is_text) {
-                        // What comes after the command's end is read all the same: a client that is sending yet would be
-                        // cut off before it hears how the command ended.
+                        // Keep reading after the command has exited. Otherwise a client that is still sending would be
+                        // cut off before it receives the exit status.
                         let _ = input.send(message).await;
                     }
                 }
@@ -68,7 +68,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
         Ok::<_, io::Error>(reader)
     };
     let writing = async {
-        // Tells clients that wait for a word that they are connected.
+        // Some clients wait for an initial message to know that they are connected.
         writer.numbered(first(command), &[], is_text).await?;
         loop {
             tokio::select! {
@@ -92,14 +92,14 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
         read = &mut reading => drop(read?),
         written = &mut writing => {
             written?;
-            // What we said would be lost if we left before the client: it says goodbye too.
+            // Wait for the client's close frame, because closing first could discard what was sent.
             let _ = timeout(GOODBYE_TIMEOUT, reading).await;
         }
     }
     Ok(())
 }
 
-/// The first stream that the client reads.
+/// Returns the first stream that the client reads.
 fn first(command: &Command) -> u8 {
     match (command.stdout, command.stderr) {
         (true, _) => STDOUT,
@@ -128,7 +128,7 @@ mod tests {
 
     static COMMAND: Command = Command { command: Vec::new(), stdin: true, stdout: true, stderr: false, tty: false };
 
-    /// What a client gets of some output and the end.
+    /// Returns the bytes that a client receives for some output and an exit status.
     async fn said(protocol: &'static str, status: Status) -> Vec<u8> {
         let (server, mut client) = duplex(1 << 16);
         let (input, _from) = mpsc::channel(QUEUE);
@@ -144,12 +144,12 @@ mod tests {
             said
         };
         let (served, said) = tokio::join!(serve(server, protocol, &COMMAND, input, output), speaking);
-        served.expect("ends well");
+        served.expect("serving succeeds");
         said
     }
 
     #[tokio::test]
-    async fn each_protocol_is_spoken_as_its_clients_know_it() {
+    async fn encodes_output_for_each_subprotocol() {
         let failed = || Status::failure(500, "InternalError", "no", None);
         let (binary, text, end) = ([0x82, 1, 1, 0x82, 3, 1, b'h', b'i'], b"\x81\x011\x81\x051aGk=", [0x88, 2, 3, 0xe8]);
         for old in ["", "channel.k8s.io"] {
@@ -167,25 +167,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_is_sending_yet_hears_how_the_command_ended() {
+    async fn client_that_is_still_sending_gets_exit_status() {
         let (server, mut client) = duplex(1 << 16);
         let (input, from) = mpsc::channel(QUEUE);
         let (to, output) = mpsc::channel(QUEUE);
-        drop(from); // the command has ended
+        drop(from); // the command has exited
         let stdin = [0x82, 0x83, 0, 0, 0, 0, STDIN, b'a', b'b'];
         let goodbye = [0x88, 0x80, 0, 0, 0, 0];
         let speaking = async {
             let mut connected = [0; 3];
-            client.read_exact(&mut connected).await.expect("the word that it is connected");
+            client.read_exact(&mut connected).await.expect("the initial message");
             client.write_all(&stdin).await.expect("taken");
             to.send(Outgoing::Ended(Status::failure(500, "", "no", None).into())).await.expect("taken");
             let mut said = [0; 9];
-            client.read_exact(&mut said).await.expect("the end");
+            client.read_exact(&mut said).await.expect("the exit status");
             client.write_all(&goodbye).await.expect("taken");
             said
         };
         let (served, said) = tokio::join!(serve(server, "channel.k8s.io", &COMMAND, input, output), speaking);
-        served.expect("ends well");
+        served.expect("serving succeeds");
         assert_eq!(said, [0x82, 3, ERROR, b'n', b'o', 0x88, 2, 3, 0xe8]);
     }
 }

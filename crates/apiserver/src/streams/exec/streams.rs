@@ -1,4 +1,4 @@
-//! A command's streams over SPDY: a stream each, whose headers tell which it is. Main item: [`serve`].
+//! Exec and attach over SPDY. Each standard stream is a SPDY stream, identified by its headers.
 
 use std::{io, time::Duration};
 
@@ -19,22 +19,22 @@ use crate::{
     },
 };
 
-/// The last tells the end by a Status.
+/// Only version 4 reports the exit as a Status.
 const V4: &str = "v4.channel.k8s.io";
 const V3: &str = "v3.channel.k8s.io";
 const V2: &str = "v2.channel.k8s.io";
 const V1: &str = "channel.k8s.io";
 
-/// All of them.
+/// All supported subprotocols.
 pub(super) const PROTOCOLS: &[&str] = &[V4, V3, V2, V1, UNNAMED];
 
-/// They have a stream for the terminal's sizes.
+/// Subprotocols that have a resize stream.
 const WITH_SIZES: [&str; 2] = [V4, V3];
 
-/// How long a client may take to open its streams.
+/// Timeout for the client to open its streams.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Speaks with a client until the command ends or the client goes.
+/// Serves a client until the command exits or the client disconnects.
 pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
     io: S,
     protocol: &'static str,
@@ -62,7 +62,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
         let reading = async {
             let inputs = inputs.into_iter().map(|(is_stdin, stream)| read(is_stdin, stream, input.clone()));
             futures::future::join_all(inputs).await;
-            // The end of the input is not that of the session.
+            // The end of input does not end the session.
             std::future::pending::<()>().await;
         };
         let writing = async {
@@ -98,7 +98,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
     timeout(GOODBYE_TIMEOUT, connection).await.unwrap_or(Ok(()))
 }
 
-/// The streams that a client has to open.
+/// Returns the streams that the client must open.
 fn wanted(protocol: &str, command: &Command) -> Vec<&'static str> {
     let resized = command.tty && WITH_SIZES.contains(&protocol);
     let all = [
@@ -111,7 +111,7 @@ fn wanted(protocol: &str, command: &Command) -> Vec<&'static str> {
     all.into_iter().filter_map(|(name, is_wanted)| is_wanted.then_some(name)).collect()
 }
 
-/// Takes streams until none is wanted any more, or the client goes.
+/// Accepts streams until all expected ones are open or the client disconnects.
 async fn accept(
     streams: &mut mpsc::Receiver<spdy::Stream>,
     wanted: &mut Vec<&'static str>,
@@ -127,15 +127,16 @@ async fn accept(
     }
 }
 
-/// Whether a stream was wanted; then it is no longer. client-go is told of a terminal twice, for the URL and for the streams, and opens
-/// `resize` or `stderr` by the second. Programs in which the two differ work with a kubelet, which only counts streams.
+/// Removes `name` from the expected streams and returns whether it was expected. client-go takes the tty flag twice,
+/// for the URL and for the streams, and the second decides between `resize` and `stderr`. Clients where the two differ
+/// work with upstream's kubelet, which only counts streams.
 fn tick_off(wanted: &mut Vec<&'static str>, name: &str) -> bool {
     let is_last = |name: &str| matches!(name, "stderr" | "resize");
     let place = wanted.iter().position(|one| *one == name || is_last(one) && is_last(name));
     place.map(|place| wanted.remove(place)).is_some()
 }
 
-/// Says which streams are missing: a client takes silence for success.
+/// Reports the missing streams, because a client treats an empty error stream as success.
 async fn give_up(opened: &[(String, spdy::Stream)], missing: &[&str], ending: Ending) {
     let why = format!("timed out waiting for client to create streams: {}", missing.join(", "));
     let told = ending.write(&Status::failure(400, "BadRequest", why, None));
@@ -147,7 +148,7 @@ async fn give_up(opened: &[(String, spdy::Stream)], missing: &[&str], ending: En
     }
 }
 
-/// Passes on what a client writes; its end ends the input, not the session.
+/// Forwards a client's input stream. Its end closes the input, not the session.
 async fn read(is_stdin: bool, mut stream: spdy::Stream, input: mpsc::Sender<Incoming>) {
     while let Some(data) = stream.input.recv().await {
         let message = match is_stdin {
@@ -161,7 +162,7 @@ async fn read(is_stdin: bool, mut stream: spdy::Stream, input: mpsc::Sender<Inco
         }
     }
     if is_stdin {
-        // Nobody listens to the end of what has ended.
+        // The send fails if the session has already ended.
         let _ = input.send(Incoming::StdinEnd).await;
     }
 }
@@ -171,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_may_open_its_streams_as_if_it_had_asked_otherwise_for_a_terminal() {
+    fn accepts_streams_that_disagree_with_tty_flag() {
         let check = |tty: bool, opened: &[&str], missing: &[&str]| {
             let mut wanted =
                 wanted(V4, &Command { command: Vec::new(), stdin: false, stdout: true, stderr: !tty, tty });

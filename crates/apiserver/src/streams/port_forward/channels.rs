@@ -1,6 +1,6 @@
-//! Port forwarding over a WebSocket's channels, as the Python client asks for it: the ports are named in the query, each is connected to once, and has
-//! two channels, `2 * n` for its bytes and `2 * n + 1` for what went wrong. Both begin with the port, two bytes, little-endian.
-//! Main items: [`ports`], [`serve`].
+//! Port forwarding over WebSocket channels, as used by the Python client. The query lists the ports, and each gets one
+//! connection. Port `n` uses channel `2 * n` for data and `2 * n + 1` for errors. Both channels start with the port
+//! number as two little-endian bytes.
 
 use std::{io, sync::Arc};
 
@@ -22,14 +22,14 @@ use crate::{
     },
 };
 
-/// Its names: a channel's number is the first byte of each message, and with the second all is text, bytes in base64.
+/// The first byte of each message is the channel number. The base64 variant sends text messages.
 pub(super) const IN_BYTES: &str = "v4.channel.k8s.io";
 pub(super) const IN_TEXT: &str = "v4.base64.channel.k8s.io";
 
-/// Ports of one request: a channel's number is one byte, and each port has two.
+/// Maximum number of ports per request: a channel number is one byte, and each port uses two channels.
 const PORTS_MAX: usize = 128;
 
-/// The ports a client asks for, in their order.
+/// Parses the requested ports, in order.
 pub(super) fn ports(query: &Query) -> Result<Vec<u16>, ApiError> {
     let number = |text: &str| {
         let port = text.parse().map_err(|_| format!("unable to parse {text:?} as a port"))?;
@@ -43,7 +43,7 @@ pub(super) fn ports(query: &Query) -> Result<Vec<u16>, ApiError> {
     }
 }
 
-/// One of a WebSocket's channels.
+/// One channel of a WebSocket.
 #[derive(Clone)]
 pub(super) struct Channel {
     number: u8,
@@ -51,14 +51,14 @@ pub(super) struct Channel {
 }
 
 impl Channel {
-    /// Writes; waits while the client is slow.
+    /// Writes to the channel, waiting if the client is slow.
     pub(super) async fn give(&self, bytes: Bytes) {
-        // Whoever reads the connection learns that it has ended.
+        // If the connection has closed, its reader notices.
         let _ = self.to.send((self.number, bytes)).await;
     }
 }
 
-/// Forwards until all connections have ended, or the client has.
+/// Forwards until all connections have closed or the client disconnects.
 pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
     io: S,
     is_text: bool,
@@ -85,7 +85,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
                     let Some((channel, data)) = numbered(&data, is_text) else { continue };
                     let input = inputs.get(usize::from(channel / 2)).filter(|_| channel % 2 == 0);
                     if let Some(input) = input {
-                        // One that reads no more misses nothing.
+                        // The send fails only if the connection has already closed.
                         let _ = input.send(data).await;
                     }
                 }
@@ -111,7 +111,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
     }
 }
 
-/// One port's connection, from its greeting to its end.
+/// Serves one port's connection, starting with the port number on both channels.
 async fn connect(
     kubelets: Arc<dyn Kubelets>,
     place: Place,
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_are_read_from_the_query() {
+    fn parses_ports_from_query() {
         check("ports=80", Ok(&[80]));
         check("ports=80,443&ports=1", Ok(&[80, 443, 1]));
         check("", Err("query parameter \"ports\" is required"));

@@ -1,15 +1,16 @@
-//! Headers on their way to a pod and back: without those of one connection, and without what a client has proven itself by.
-//! Main type: [`Asked`]. Spec: <https://www.rfc-editor.org/rfc/rfc9110#section-7.6.1>.
+//! Filters proxied headers in both directions, removing hop-by-hop headers and the client's credentials.
+//!
+//! See <https://www.rfc-editor.org/rfc/rfc9110#section-7.6.1>.
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
 use super::path::Place;
 use crate::{request::head::TOKEN_PROTOCOL, response::header_value};
 
-/// What answers say of themselves, unless the pod says otherwise.
+/// The default `Cache-Control` of a proxied response.
 pub(crate) const UNCACHED: &str = "no-cache, private";
 
-/// Of one connection, beside those that `Connection` names.
+/// Hop-by-hop headers, in addition to those listed in `Connection`.
 const HOPS: [&str; 9] = [
     "connection",
     "keep-alive",
@@ -22,24 +23,24 @@ const HOPS: [&str; 9] = [
     "upgrade",
 ];
 
-/// For the API server alone. What it has waited for, it has waited for.
+/// Headers that the API server handles itself.
 const OURS: [&str; 2] = ["authorization", "expect"];
 
-/// For the API server alone: on whose behalf the client acts.
+/// Prefix of the impersonation headers, which are only for the API server.
 const IMPERSONATE: &str = "impersonate-";
 
-/// Tells the pod under which path the client knows it.
+/// Passes the client's original path to the pod.
 const FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
 
-/// Headers of a request.
+/// The request headers to forward.
 pub(crate) struct Asked {
     rest: HeaderMap,
-    /// The protocol that the client wants instead of HTTP.
+    /// The protocol that the client wants to upgrade to.
     pub(crate) upgrade: Option<HeaderValue>,
 }
 
 impl Asked {
-    /// Takes a client's headers apart; `can`: its connection can change its protocol.
+    /// Filters a client's headers. `can_upgrade` is whether its connection supports upgrades.
     pub(crate) fn of(headers: &HeaderMap, can: bool) -> Self {
         let wants = tokens(headers, header::CONNECTION).any(|token| token.eq_ignore_ascii_case("upgrade"));
         let upgrade = headers.get(header::UPGRADE).filter(|_| wants && can).cloned();
@@ -52,14 +53,14 @@ impl Asked {
         Self { rest, upgrade }
     }
 
-    /// What the pod reads.
+    /// Returns the headers to send to a pod.
     pub(super) fn for_pod(self, host: &str, place: &Place) -> HeaderMap {
         let mut headers = self.for_server(host);
         headers.insert(FORWARDED_URI, header_value(&place.whole()));
         headers
     }
 
-    /// What another server reads.
+    /// Returns the headers to send to an extension server.
     pub(crate) fn for_server(self, host: &str) -> HeaderMap {
         let Self { rest: mut headers, upgrade } = self;
         headers.insert(header::HOST, header_value(host));
@@ -71,7 +72,7 @@ impl Asked {
     }
 }
 
-/// What the client reads of a pod's headers; `upgrades`: HTTP ends here.
+/// Filters the backend's response headers for the client. `upgrades` is whether the response switches protocols.
 pub(crate) fn for_client(mut headers: HeaderMap, upgrades: bool, location: impl FnOnce(&str) -> String) -> HeaderMap {
     let upgrade = headers.get(header::UPGRADE).filter(|_| upgrades).cloned();
     drop_hops(&mut headers);
@@ -104,7 +105,7 @@ fn drop_tokens(headers: &mut HeaderMap) {
     headers.insert(name, kept);
 }
 
-/// What a header lists.
+/// Returns the comma-separated values of a header.
 fn tokens(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
     let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).map(str::trim).filter(|token| !token.is_empty())
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_gets_what_is_meant_for_it_and_nobodys_credentials() {
+    fn forwards_headers_without_credentials() {
         let check = |asked: &[(&'static str, &'static str)], expect: &[(&'static str, &'static str)]| {
             let place = Place::of("/api/v1/namespaces/a/pods/b/proxy/x");
             let got = Asked::of(&map(asked), true).for_pod("h", &place);
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_gets_what_the_pod_said() {
+    fn filters_response_headers() {
         let check = |said: &[(&'static str, &'static str)], upgrades: bool, expect: &[(&'static str, &'static str)]| {
             let got = for_client(map(said), upgrades, |to| format!("/p{to}"));
             assert_eq!(got, map(expect), "{said:?}");

@@ -1,10 +1,12 @@
-//! Finds the links in a page as it goes by. Main type: [`Links`]. Spec: <https://html.spec.whatwg.org/multipage/parsing.html#tokenization>,
-//! of which it knows enough to tell a tag from text, comments and scripts; all but the links is passed on as it is.
+//! A streaming rewriter for links in HTML. It implements enough of
+//! <https://html.spec.whatwg.org/multipage/parsing.html#tokenization> to tell tags from text, comments and scripts.
+//! Everything except links passes through unchanged.
 
-/// Bytes of a tag; one that is larger is passed on as text.
+/// Maximum size of a tag. A larger one passes through as text.
 const TAG_BYTES_MAX: usize = 64 << 10;
 
-/// Attributes that are links, by element. Spec: <https://html.spec.whatwg.org/multipage/indices.html#attributes-3>, and older ones.
+/// The attributes that hold links, by element. From <https://html.spec.whatwg.org/multipage/indices.html#attributes-3>
+/// and older specifications.
 const LINKS: &[(&str, &[&str])] = &[
     ("a", &["href"]),
     ("applet", &["codebase"]),
@@ -33,23 +35,24 @@ const LINKS: &[(&str, &[&str])] = &[
     ("video", &["poster", "src"]),
 ];
 
-/// Elements whose content is text, whatever it looks like.
+/// Raw text elements, whose content is never markup.
 const TEXTS: &[&str] = &["iframe", "noembed", "noframes", "script", "style", "textarea", "title", "xmp"];
 
-/// Where in a page it is.
+/// The tokenizer state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Within {
     #[default]
     Text,
-    /// All since its `<` is held; `quote` is that of the value it is in, `value`: one begins here.
+    /// Inside a tag, which is buffered from its `<`. `quote` is the open quote of the current value. `value` is set
+    /// where a value may start.
     Tag { quote: Option<u8>, value: bool },
-    /// So many dashes before this.
+    /// Inside a comment, with the number of preceding dashes.
     Comment(u8),
-    /// One of [`TEXTS`]; so many bytes of its end tag before this.
+    /// Inside one of [`RAW_TEXT_ELEMENTS`], with the number of matched bytes of its end tag.
     Element(&'static str, usize),
 }
 
-/// Reads a page in parts.
+/// Rewrites a page chunk by chunk.
 #[derive(Debug, Default)]
 pub(super) struct Links {
     within: Within,
@@ -57,7 +60,7 @@ pub(super) struct Links {
 }
 
 impl Links {
-    /// Passes a part on; `link` tells where a link leads.
+    /// Processes a chunk. `link` maps each link to its new target.
     pub(super) fn read(&mut self, part: &[u8], link: &impl Fn(&str) -> String, out: &mut Vec<u8>) {
         for byte in part {
             self.within = match self.within {
@@ -71,7 +74,7 @@ impl Links {
         }
     }
 
-    /// Passes on what was held.
+    /// Flushes the buffered bytes.
     pub(super) fn end(&mut self, out: &mut Vec<u8>) {
         out.append(&mut self.held);
     }
@@ -100,7 +103,7 @@ impl Links {
         self.held.push(byte);
         if self.held == b"<!--" {
             self.end(out);
-            // A comment may end at once: `<!-->`.
+            // A comment can end immediately: `<!-->`.
             return Within::Comment(2);
         }
         if self.held.len() > TAG_BYTES_MAX {
@@ -121,7 +124,7 @@ impl Links {
 }
 
 impl Within {
-    /// Where it is after a byte of no tag.
+    /// Returns the state after a byte outside a tag.
     fn after(self, byte: u8) -> Self {
         match (self, byte) {
             (Self::Comment(dashes), b'-') => Self::Comment(dashes.saturating_add(1)),
@@ -140,7 +143,7 @@ impl Within {
     }
 }
 
-/// Passes on a whole tag; the element's name where its content is text.
+/// Writes a complete tag with its links rewritten. Returns the element name if it is a raw text element.
 fn rewrite(tag: &[u8], link: &impl Fn(&str) -> String, out: &mut Vec<u8>) -> Option<&'static str> {
     let ends = |byte: &u8| byte.is_ascii_whitespace() || matches!(byte, b'/' | b'>');
     let end = 1 + tag[1..].iter().position(ends).unwrap_or_default();
@@ -161,7 +164,7 @@ fn rewrite(tag: &[u8], link: &impl Fn(&str) -> String, out: &mut Vec<u8>) -> Opt
 
 type Range = std::ops::Range<usize>;
 
-/// The next attribute of a tag: places of its name and of its value, which may be empty.
+/// Returns the ranges of the next attribute's name and value. The value may be empty.
 fn attribute(tag: &[u8], at: &mut usize) -> Option<(Range, Range)> {
     let until = |from: usize, ends: &dyn Fn(u8) -> bool| {
         from + tag[from..].iter().position(|byte| ends(*byte)).unwrap_or(tag.len() - from)
@@ -200,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn links_are_rewritten_and_nothing_else_is() {
+    fn rewrites_only_links() {
         check("<a href=\"/x\">/x</a>", "<a href=\"^/x\">/x</a>");
         check("<A id=1 HREF = '/x' >", "<A id=1 HREF = '^/x' >");
         check("<img src=/x.png alt=/x.png>", "<img src=^/x.png alt=/x.png>");
@@ -217,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tag_without_end_is_not_held_for_ever() {
+    fn unterminated_tag_is_not_buffered_indefinitely() {
         let (mut links, mut out) = (Links::default(), Vec::new());
         links.read(&[b"<a ".as_slice(), &vec![b'x'; 2 * TAG_BYTES_MAX]].concat(), &|to| to.to_owned(), &mut out);
         assert_eq!((links.held.len(), out.len()), (0, 3 + 2 * TAG_BYTES_MAX));

@@ -1,7 +1,7 @@
-//! Pages of pods: their links are made to lead to the pod through `proxy`. Main function: [`rewrite`]. What else a page says stays as it is.
+//! Rewrites the links in a pod's HTML responses so that they go through `proxy`.
 //!
-//! A page goes by as it comes, compressed or not, and a tag is the most that is held of it. Leaves out, as upstream does, links in styles
-//! and scripts, and pages in other encodings.
+//! Pages are streamed, compressed or not, and at most one tag is buffered. As upstream, links in styles and scripts and
+//! pages in other encodings are not rewritten.
 
 use std::io::{self, Write};
 
@@ -16,10 +16,10 @@ use http::{HeaderMap, header};
 use super::links::Links;
 use crate::http::body::ReplyBody;
 
-/// Compressed bytes looked at in one turn: they become a thousand times as many at most.
+/// Compressed bytes to process at a time. They expand by a factor of at most 1,000.
 const TURN_BYTES: usize = 1 << 10;
 
-/// Rewrites the links of an answer that is a page; `link` tells where one leads.
+/// Rewrites the links of an HTML response. `link` maps each link to its new target.
 pub(super) fn rewrite(
     headers: &mut HeaderMap,
     body: ReplyBody,
@@ -56,10 +56,10 @@ pub(super) fn rewrite(
     ReplyBody::Relayed(rewritten.boxed())
 }
 
-/// Fast: a page is read once.
+/// Favors speed, because each page is read only once.
 const LEVEL: Compression = Compression::fast();
 
-/// A page on its way.
+/// The state of a page that is being rewritten.
 struct Page<L> {
     links: Links,
     link: L,
@@ -79,7 +79,7 @@ impl<L: Fn(&str) -> String> Page<L> {
             coding.pack.write_all(&out)?;
             out.clear();
         }
-        // What the pod has said so far is to be seen.
+        // Flush so that the client sees everything that the pod has sent so far.
         coding.pack.flush()?;
         Ok(coding.pack.take().into())
     }
@@ -99,7 +99,7 @@ impl<L: Fn(&str) -> String> Page<L> {
     }
 }
 
-/// How a page is compressed.
+/// The decoder and encoder for a compressed page.
 struct Coding {
     unpack: Box<dyn Zip>,
     pack: Box<dyn Zip>,
@@ -111,12 +111,12 @@ impl Coding {
     }
 }
 
-/// What flate2's writers into memory have in common.
+/// The common interface of flate2's in-memory writers.
 trait Zip: Write + Send {
-    /// What has been made since.
+    /// Takes the output produced since the last call.
     fn take(&mut self) -> Vec<u8>;
 
-    /// Makes the rest.
+    /// Finishes the stream.
     fn end(&mut self) -> io::Result<()>;
 }
 
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_page_stays_as_compressed_as_it_was() {
+    async fn preserves_content_encoding() {
         const PAGE: &[u8] = b"<p>hi <a href=\"/x\">there</a>";
         const EXPECT: &[u8] = b"<p>hi <a href=\"/p/x\">there</a>";
         assert_eq!(check("", PAGE.to_vec()).await, EXPECT);

@@ -1,24 +1,24 @@
-//! Paths below `proxy`: what the pod is asked for, and where its redirects lead. Main type: [`Place`].
+//! Splits `proxy` paths into the API prefix and the backend's path, and rewrites the backend's redirects.
 
 use http::Uri;
 
-/// Segments up to `proxy`: `api`, version, resource, name, `proxy`;
+/// Number of segments through `proxy`: `api`, version, resource, name, `proxy`.
 const PREFIX_SEGMENTS: usize = 5;
 
-/// and these two more before the resource: `namespaces` and the namespace.
+/// Namespaced paths have this segment and the namespace before the resource.
 const IN_NAMESPACE: &str = "namespaces";
 
-/// A path, at the seam between the API's and the pod's part of it.
+/// A request path, split into the API's part and the backend's part.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Place {
-    /// Up to and with `proxy`, without a slash at its end.
+    /// The path through `proxy`, without a trailing slash.
     pub(super) prefix: String,
-    /// What the pod is asked for: empty, or cleaned and from its root.
+    /// The backend's path: empty, or normalized and absolute.
     pub(super) rest: String,
 }
 
 impl Place {
-    /// Takes the path of a request apart, as the client wrote it.
+    /// Splits a raw request path.
     pub(super) fn of(path: &str) -> Self {
         let (mut prefix, mut rest) = (String::new(), path);
         let is_in_namespace = path.split('/').filter(|segment| !segment.is_empty()).nth(2) == Some(IN_NAMESPACE);
@@ -31,20 +31,20 @@ impl Place {
         Self { prefix, rest: clean(rest) }
     }
 
-    /// What is asked of the pod; or why it cannot be.
+    /// Returns the URI to request from the backend.
     pub(super) fn target(&self, query: Option<&str>) -> Result<Uri, String> {
         let path = if self.rest.is_empty() { "/" } else { &self.rest };
         let whole = query.map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
-        whole.parse().map_err(|error| format!("the path {path:?} cannot be asked for: {error}"))
+        whole.parse().map_err(|error| format!("the path {path:?} is invalid: {error}"))
     }
 
-    /// The path as clients know it.
+    /// Returns the full path as the client sees it.
     pub(super) fn whole(&self) -> String {
         format!("{}{}", self.prefix, self.rest)
     }
 
-    /// Where a redirect of the pod leads: to the pod still, where it means itself. `pod` is how we call it, `asked` how the client
-    /// called us.
+    /// Rewrites a redirect to the pod itself so that it goes through the proxy. `pod` is the pod's authority, and
+    /// `client_host` is the host that the client used.
     pub(super) fn location(&self, to: &str, pod: &str, asked: &str) -> String {
         let (host, from_root) = split_host(to);
         let elsewhere = host.is_some_and(|host| host != pod && host != asked);
@@ -59,7 +59,7 @@ impl Place {
     }
 }
 
-/// Host and port of a URL, if it names them, and the rest from the path on.
+/// Splits a URL into its authority, if any, and the rest.
 fn split_host(url: &str) -> (Option<&str>, &str) {
     let scheme = url
         .find(':')
@@ -70,7 +70,8 @@ fn split_host(url: &str) -> (Option<&str>, &str) {
     (Some(&after[..end]), &after[end..])
 }
 
-/// Without empty segments, and with `.` and `..` gone, however written; nothing leads above the root. A slash at the end stays.
+/// Removes empty segments and resolves `.` and `..`, even if percent-encoded, without going above the root. Keeps a
+/// trailing slash.
 fn clean(path: &str) -> String {
     let mut kept: Vec<&str> = Vec::new();
     for segment in path.split('/') {
@@ -98,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pods_part_is_cleaned_and_stays_below_its_root() {
+    fn normalizes_backend_path_within_root() {
         let check = |rest: &str, expect: &str| {
             let found = place(rest);
             assert_eq!((found.prefix.as_str(), found.rest.as_str()), (PREFIX, expect), "{rest}");
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_query_goes_along() {
+    fn forwards_query() {
         let check = |rest: &str, query: Option<&str>, expect: &str| {
             assert_eq!(place(rest).target(query).map(|uri| uri.to_string()), Ok(expect.to_owned()));
         };
@@ -127,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn redirects_to_itself_stay_with_the_pod() {
+    fn rewrites_redirects_to_the_pod() {
         let check = |to: &str, expect: &str| {
             assert_eq!(place("/x").location(to, "10.42.0.5:80", "localhost:8001"), expect.replace('^', PREFIX), "{to}");
         };

@@ -1,4 +1,4 @@
-//! What a pod says, on its way to the client: an answer's body, or a connection that is HTTP's no longer. Main items: [`body`], [`join`].
+//! Relays a backend's response body or upgraded connection to the client.
 
 use std::{io, sync::Arc};
 
@@ -24,10 +24,10 @@ use crate::{
     streams::{IDLE_TIMEOUT, session::Idle},
 };
 
-/// Bytes read at once of a connection.
+/// Read buffer size.
 const READ_BYTES: usize = 32 << 10;
 
-/// The body of a pod's answer, as it comes.
+/// Streams the backend's response body.
 pub(crate) fn body(lease: Lease, mut response: Response<Incoming>) -> ReplyBody {
     let kept = response.extensions_mut().remove::<Arc<Kept>>();
     let body = response.into_body();
@@ -45,16 +45,16 @@ pub(crate) fn body(lease: Lease, mut response: Response<Incoming>) -> ReplyBody 
     ReplyBody::Relayed(parts.boxed())
 }
 
-/// The next part of a body; `None` at its end.
+/// Returns the next chunk of a body, or `None` at its end.
 async fn next(body: &mut Incoming, ended: &mut BoxFuture<'static, ()>) -> io::Result<Option<Bytes>> {
     loop {
         let frame = tokio::select! {
             frame = timeout(IDLE_TIMEOUT, body.frame()) => frame.map_err(io::Error::from)?,
-            () = &mut *ended => return Err(io::Error::other("the server stops, or the caller's certificate counts no more")),
+            () = &mut *ended => return Err(io::Error::other("the server is shutting down, or the client certificate is no longer valid")),
         };
         match frame {
             None => return Ok(None),
-            // What comes after the data is not carried on.
+            // Trailers are not forwarded.
             Some(frame) => match frame.map_err(io::Error::other)?.into_data() {
                 Ok(data) => return Ok(Some(data)),
                 Err(_) => continue,
@@ -63,7 +63,7 @@ async fn next(body: &mut Incoming, ended: &mut BoxFuture<'static, ()>) -> io::Re
     }
 }
 
-/// Joins the client's connection to the pod's, once both are HTTP's no longer.
+/// Joins the client's and the backend's connections once both are upgraded.
 pub(crate) fn join(lease: Lease, client: OnUpgrade, mut response: Response<Incoming>) -> ReplyBody {
     let kept = response.extensions_mut().remove::<Arc<Kept>>();
     let pod = hyper::upgrade::on(response);
@@ -74,14 +74,14 @@ pub(crate) fn join(lease: Lease, client: OnUpgrade, mut response: Response<Incom
             both_ways(TokioIo::new(client), TokioIo::new(pod)).await
         };
         tokio::select! {
-            ended = joined => drop(ended.inspect_err(|error| debug!(%error, "upgraded connection broke"))),
+            ended = joined => drop(ended.inspect_err(|error| debug!(%error, "upgraded connection failed"))),
             () = lease.ended() => {}
         }
     });
     ReplyBody::from(Vec::new())
 }
 
-/// Carries bytes until both sides have said all, or nothing has moved for long.
+/// Copies in both directions until both sides have closed or the connection is idle for too long.
 async fn both_ways(one: impl AsyncRead + AsyncWrite, other: impl AsyncRead + AsyncWrite) -> io::Result<()> {
     let ((from_one, to_one), (from_other, to_other)) = (tokio::io::split(one), tokio::io::split(other));
     let idle = Idle::new();

@@ -1,4 +1,4 @@
-//! SPDY's frames and its packed headers. Main type: [`Frame`].
+//! SPDY frames and header compression.
 
 use std::io;
 
@@ -6,17 +6,17 @@ use bytes::{BufMut, Bytes, BytesMut};
 use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// Bytes of one frame: clients send some 32 KiB at once.
+/// Maximum frame size. Clients send about 32 KiB at a time.
 const FRAME_BYTES_MAX: usize = 1 << 20;
 
-/// Bytes of one frame's headers, and how many there are.
+/// Maximum size of one frame's decompressed headers.
 const HEADER_BYTES_MAX: usize = 64 << 10;
 const HEADERS_MAX: usize = 64;
 
-/// Bytes of headers unpacked at a time.
+/// Header bytes to decompress at a time.
 const UNPACK_BYTES: usize = 4 << 10;
 
-/// Words of the dictionary that headers are packed with, each with its length, and the text after them (section 2.6.10.1).
+/// The length-prefixed words of the header compression dictionary. `TEXT` follows them (section 2.6.10.1).
 const WORDS: &str = "options head post put delete trace accept accept-charset accept-encoding accept-language accept-ranges \
      age allow authorization cache-control connection content-base content-encoding content-language content-length \
      content-location content-md5 content-range content-type date etag expect expires from host if-match \
@@ -31,7 +31,7 @@ const TEXT: &str = "100101201202205206300302303304305306307402405406407408409410
      application/xml,application/xhtml+xml,text/plain,text/javascript,publicprivatemax-age=gzip,deflate,\
      sdchcharset=utf-8charset=iso-8859-1,utf-,*,enq=0.";
 
-/// A control frame of version 3.
+/// The start of a version 3 control frame.
 const CONTROL: u16 = 0x8003;
 const SYN_STREAM: u16 = 1;
 const SYN_REPLY: u16 = 2;
@@ -40,16 +40,16 @@ const PING: u16 = 6;
 const GOAWAY: u16 = 7;
 const HEADERS: u16 = 8;
 
-/// The sender sends no more on this stream.
+/// The FIN flag: the sender has finished with this stream.
 const END: u8 = 1;
 
-/// Why a stream is given up: it is refused.
+/// The status code of a stream reset.
 const REFUSED_STREAM: u32 = 3;
 
-/// Names and values.
+/// Header names and values.
 pub(super) type Headers = Vec<(String, String)>;
 
-/// What we send or understand.
+/// A frame that this server sends or understands.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Frame {
     Open {
@@ -70,11 +70,11 @@ pub(super) enum Frame {
     },
     Ping(u32),
     GoAway,
-    /// Settings, windows, further headers.
+    /// Settings, window updates and additional headers.
     Other,
 }
 
-/// Reads one frame; `None` at the connection's end.
+/// Reads one frame. Returns `None` when the connection has closed.
 pub(super) async fn read<R: AsyncRead + Unpin>(from: &mut R, unpacker: &mut Unpacker) -> io::Result<Option<Frame>> {
     let mut head = [0; 8];
     match from.read_exact(&mut head).await {
@@ -84,7 +84,7 @@ pub(super) async fn read<R: AsyncRead + Unpin>(from: &mut R, unpacker: &mut Unpa
     let [a, b, c, d, flags, x, y, z] = head;
     let length = u32::from_be_bytes([0, x, y, z]) as usize;
     if length > FRAME_BYTES_MAX {
-        return Err(invalid("a frame that is too long"));
+        return Err(invalid("frame is too long"));
     }
     let mut body = BytesMut::zeroed(length);
     from.read_exact(&mut body).await?;
@@ -93,16 +93,16 @@ pub(super) async fn read<R: AsyncRead + Unpin>(from: &mut R, unpacker: &mut Unpa
         return Ok(Some(Frame::Data { stream: u32::from_be_bytes([a, b, c, d]), end, data: body }));
     }
     if u16::from_be_bytes([a, b]) != CONTROL {
-        return Err(invalid("another version"));
+        return Err(invalid("unsupported version"));
     }
     let number = || body.get(..4).map(|id| u32::from_be_bytes([id[0] & 0x7f, id[1], id[2], id[3]]));
-    let number = number().ok_or_else(|| invalid("a frame that is too short"));
+    let number = number().ok_or_else(|| invalid("frame is too short"));
     Ok(Some(match u16::from_be_bytes([c, d]) {
         SYN_STREAM => {
-            let packed = body.get(10..).ok_or_else(|| invalid("a frame that is too short"))?;
+            let packed = body.get(10..).ok_or_else(|| invalid("frame is too short"))?;
             Frame::Open { stream: number?, end, headers: parse(&unpacker.unpack(packed)?)? }
         }
-        // Packed with what came before: all must be unpacked.
+        // The compression context spans the connection, so every header block must be decompressed.
         SYN_REPLY => {
             unpacker.unpack(body.get(4..).unwrap_or_default())?;
             Frame::Reply { stream: number? }
@@ -118,7 +118,7 @@ pub(super) async fn read<R: AsyncRead + Unpin>(from: &mut R, unpacker: &mut Unpa
     }))
 }
 
-/// A frame's head, and its data.
+/// Encodes a frame into its header and its data.
 pub(super) fn encode(frame: Frame, packer: &mut Packer) -> io::Result<(Bytes, Bytes)> {
     let control = |kind: u16, flags: u8, body: &[u8]| {
         let mut head = BytesMut::with_capacity(8 + body.len());
@@ -151,7 +151,7 @@ pub(super) fn encode(frame: Frame, packer: &mut Packer) -> io::Result<(Bytes, By
     })
 }
 
-/// Packs headers; one for all that a connection sends.
+/// Compresses headers. One instance serves a whole connection.
 pub(super) struct Packer(Compress);
 
 impl Packer {
@@ -168,14 +168,14 @@ impl Packer {
             plain.put_u32(text.len() as u32);
             plain.put_slice(text.as_bytes());
         }
-        // Headers are some hundred bytes: packed they are fewer, or a few more.
+        // Headers are a few hundred bytes, and compression adds at most a few.
         let mut packed = Vec::with_capacity(plain.len() + UNPACK_BYTES);
         self.0.compress_vec(&plain, &mut packed, FlushCompress::Sync).map_err(io::Error::other)?;
         Ok(packed)
     }
 }
 
-/// Unpacks headers; one for all that a connection receives.
+/// Decompresses headers. One instance serves a whole connection.
 pub(super) struct Unpacker(Decompress);
 
 impl Default for Unpacker {
@@ -189,7 +189,7 @@ impl Unpacker {
         let (mut plain, mut rest) = (Vec::new(), packed);
         loop {
             if plain.len() > HEADER_BYTES_MAX {
-                return Err(invalid("headers that are too long"));
+                return Err(invalid("headers are too long"));
             }
             plain.reserve(UNPACK_BYTES);
             let before = self.0.total_in();
@@ -200,12 +200,12 @@ impl Unpacker {
                     self.0.set_dictionary(&dictionary()).map_err(io::Error::other)?;
                 }
                 Err(error) => return Err(io::Error::other(error)),
-                // Room is left: there is no more to unpack.
+                // The output buffer is not full, so decompression is complete.
                 Ok(_) if rest.is_empty() && plain.len() < plain.capacity() => return Ok(plain),
                 Ok(flate2::Status::BufError) if plain.len() < plain.capacity() => {
-                    return Err(invalid("damaged headers"));
+                    return Err(invalid("corrupt headers"));
                 }
-                Ok(flate2::Status::StreamEnd) => return Err(invalid("headers after their end")),
+                Ok(flate2::Status::StreamEnd) => return Err(invalid("data after the end of the header stream")),
                 Ok(_) => {}
             }
         }
@@ -214,7 +214,7 @@ impl Unpacker {
 
 fn parse(plain: &[u8]) -> io::Result<Headers> {
     let mut rest = plain;
-    let short = || invalid("headers that are too short");
+    let short = || invalid("headers are truncated");
     let number = |rest: &mut &[u8]| -> io::Result<usize> {
         let (number, after) = rest.split_first_chunk::<4>().ok_or_else(short)?;
         *rest = after;
@@ -252,19 +252,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_dictionary_is_the_specifications() {
+    fn dictionary_matches_specification() {
         let dictionary = dictionary();
         let (mut a, mut b) = (1_u32, 0_u32);
         for byte in &dictionary {
             a = (a + u32::from(*byte)) % 65_521;
             b = (b + a) % 65_521;
         }
-        // Adler-32, which is how the other end names the dictionary it wants.
+        // The peer identifies the dictionary by its Adler-32 checksum.
         assert_eq!((dictionary.len(), (b << 16) | a), (1423, 0xe3c6_a7c2));
     }
 
     #[test]
-    fn headers_are_packed_one_after_the_other() {
+    fn compresses_consecutive_header_blocks() {
         let (mut packer, mut unpacker) = (Packer::new().expect("packs"), Unpacker::default());
         for count in [0, 1, 3, 40] {
             let headers: Headers = (0..count).map(|n| (format!("name-{n}"), "value".repeat(n))).collect();
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_refused() {
+    fn rejects_corrupt_headers() {
         assert!(Unpacker::default().unpack(b"no zlib").is_err());
         assert!(parse(&[0, 0, 0]).is_err());
         assert!(parse(&[0, 0, 0, 1, 0, 0, 0, 9, 1]).is_err());

@@ -1,6 +1,7 @@
-//! What a PodDisruptionBudget says to the eviction of a pod. Main type: [`Budget`]. Spec:
-//! <https://kubernetes.io/docs/tasks/run-application/configure-pdb/>. What is allowed is worked out by
-//! `controllers::disruption`; here it is only spent.
+//! Checks an eviction against a PodDisruptionBudget. The disruption controller computes the allowed disruptions, and
+//! this module only spends them.
+//!
+//! See <https://kubernetes.io/docs/tasks/run-application/configure-pdb/>.
 
 use std::sync::Arc;
 
@@ -20,34 +21,35 @@ use store::{Op, Record, View};
 
 use crate::{object, status::ApiError};
 
-/// Evictions that a budget's controller may not have seen yet. More than that, and it is in trouble.
+/// Maximum number of evictions that the controller has not yet observed. More than this means that it is not keeping
+/// up.
 const MAX_DISRUPTED_PODS: usize = 2000;
 
-/// Seconds after which a client may ask a budget again that is behind.
+/// The `Retry-After` value for a budget whose status is outdated.
 const RETRY_SECONDS: u32 = 10;
 
 const VIOLATION: &str = "Cannot evict pod as it would violate the pod's disruption budget.";
 
-/// The one budget of a pod.
+/// The budget that selects a pod.
 pub(super) struct Budget {
-    /// As it is stored.
+    /// The stored record.
     pub(super) record: Arc<Record>,
     value: Value,
 }
 
-/// What an eviction takes from a budget.
+/// What an eviction costs the budget.
 pub(super) enum Verdict {
-    /// Nothing: the pod counts for nothing.
+    /// Nothing, because the pod is not counted.
     Free,
-    /// One disruption; this is the budget afterwards.
+    /// One disruption. Holds the updated budget.
     Takes(Value),
 }
 
 impl Budget {
-    /// The budget that protects a pod, if one does.
+    /// Returns the budget that selects a pod, if any.
     ///
     /// # Errors
-    /// 500 where several do.
+    /// 500 if several do.
     pub(super) fn of(view: &View, pod: &Value) -> Result<Option<Self>, ApiError> {
         let prefix = object::prefix(&KIND, meta::namespace(pod));
         let all =
@@ -63,10 +65,10 @@ impl Budget {
         meta::name(&self.value)
     }
 
-    /// Whether it lets a running pod go.
+    /// Decides whether a running pod may be evicted.
     ///
     /// # Errors
-    /// 429 where not now, 403 where it makes no sense.
+    /// 429 if the budget does not allow it now, 403 if the budget's status is invalid.
     pub(super) fn verdict(&self, pod: &Value, now: Timestamp) -> Result<Verdict, ApiError> {
         if !condition::holds(pod, "Ready") && self.spares_unready() {
             return Ok(Verdict::Free);
@@ -85,7 +87,7 @@ impl Budget {
         count(&self.value, &format!("/status/{field}"))
     }
 
-    /// Whether a pod that is not ready may go without being counted.
+    /// Returns whether an unready pod can be evicted without being counted.
     fn spares_unready(&self) -> bool {
         let (current, desired) = (self.count("currentHealthy"), self.count("desiredHealthy"));
         let always = text(&self.value, "/spec/unhealthyPodEvictionPolicy") == "AlwaysAllow";
@@ -130,12 +132,12 @@ impl Budget {
     }
 }
 
-/// The write of a changed budget.
+/// Returns the operation that stores an updated budget.
 pub(super) fn put(record: &Record, changed: &Value) -> Op {
     object::put(&KIND, Arc::clone(&record.key), changed)
 }
 
-/// 429: the budget of this name is not up to date, or too many want something of it.
+/// Returns the 429 error for a budget that is outdated or contended.
 pub(super) fn busy(name: &str) -> ApiError {
     violation(RETRY_SECONDS, format!("The disruption budget {name} is still being processed by the server."))
 }

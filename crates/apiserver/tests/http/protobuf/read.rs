@@ -1,5 +1,4 @@
-//! Takes protobuf answers apart, with a reader of its own, so that the program's is not judged by itself. Main types: [`opened`],
-//! [`listed`], [`Frames`].
+//! An independent protobuf reader, so that the server's encoder is not checked against its own code.
 
 use api::protobuf;
 use bytes::{Bytes, BytesMut};
@@ -10,7 +9,7 @@ use serde_json::Value;
 use super::MAPS;
 use crate::wire::{Connection, ask};
 
-/// Fields of a message that are strings or messages.
+/// Returns the length-delimited fields of a message.
 pub(crate) fn fields(mut bytes: &[u8]) -> Vec<(u64, &[u8])> {
     let mut found = Vec::new();
     while !bytes.is_empty() {
@@ -23,7 +22,7 @@ pub(crate) fn fields(mut bytes: &[u8]) -> Vec<(u64, &[u8])> {
                 found.push((tag >> 3, content));
                 bytes = rest;
             }
-            other => panic!("no type {other} is expected"),
+            other => panic!("unexpected wire type {other}"),
         }
     }
     found
@@ -42,7 +41,7 @@ fn varint(bytes: &mut &[u8]) -> u64 {
     value
 }
 
-/// `apiVersion`, `kind` and message of an answer.
+/// Returns the `apiVersion`, `kind` and message of an envelope.
 pub(crate) fn opened(body: &[u8]) -> (String, String, &[u8]) {
     let envelope = fields(body.strip_prefix(b"k8s\0").unwrap());
     let [(1, meta), (2, raw), (3, b""), (4, b"")] = envelope.as_slice() else { panic!("{envelope:?}") };
@@ -51,24 +50,24 @@ pub(crate) fn opened(body: &[u8]) -> (String, String, &[u8]) {
     (text(1), text(2), raw)
 }
 
-/// A message as the object of this kind that it is.
+/// Decodes a message as an object of this kind.
 pub(crate) fn object(api_version: &str, kind: &str, message: &[u8]) -> Value {
     let head = protobuf::envelope(api_version, kind, message.len());
     protobuf::decode(&[&head, message, protobuf::TAIL].concat()).unwrap()
 }
 
-/// The objects of a list that are of `kind`, and its `metadata`.
+/// Returns the items and `metadata` of a list of `kind`.
 pub(crate) fn listed(body: &[u8], kind: &str) -> (Vec<Value>, Value) {
     let (api_version, list_kind, raw) = opened(body);
     assert_eq!(list_kind, format!("{kind}List"));
     let parts = fields(raw);
     let items = parts.iter().filter(|(number, _)| *number == 2).map(|(_, item)| object(&api_version, kind, item));
-    // `metadata` of a Status is that of a list.
+    // A Status has the same `metadata` type as a list.
     let status = [b"\x0a", &[parts[0].1.len() as u8][..], parts[0].1].concat();
     (items.collect(), object("v1", "Status", &status)["metadata"].take())
 }
 
-/// Reads frames of a watch.
+/// Reads the frames of a watch.
 pub(crate) struct Frames {
     body: Incoming,
     read: BytesMut,
@@ -86,7 +85,7 @@ impl Frames {
     async fn fill(&mut self, wanted: usize) -> Option<Bytes> {
         while self.read.len() < wanted {
             let Some(frame) = self.body.frame().await else {
-                assert!(self.read.is_empty(), "the last frame is whole");
+                assert!(self.read.is_empty(), "the last frame is complete");
                 return None;
             };
             self.read.extend_from_slice(&frame.unwrap().into_data().unwrap());
@@ -94,7 +93,7 @@ impl Frames {
         Some(self.read.split_to(wanted).freeze())
     }
 
-    /// The next event, as its type and the object in its envelope; `None` at the end.
+    /// Returns the next event's type and enveloped object, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Option<(String, Bytes)> {
         let length: [u8; 4] = self.fill(4).await?.as_ref().try_into().unwrap();
         let frame = self.fill(u32::from_be_bytes(length) as usize).await.unwrap();

@@ -1,4 +1,4 @@
-//! A process gets no more rights than its parent: `allowPrivilegeEscalation` is `false`.
+//! Requires `allowPrivilegeEscalation: false`.
 
 use serde_json::Value;
 

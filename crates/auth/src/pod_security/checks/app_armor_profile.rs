@@ -1,4 +1,4 @@
-//! AppArmor is not turned off, neither by a field nor by the annotations of old.
+//! Forbids disabling AppArmor, by field or by legacy annotation.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use super::{
 
 pub(super) const CHECK: Check = Check { id: "appArmorProfile", since: &[(0, test)], instead_of: "" };
 
-/// With the container's name after it.
+/// The annotation prefix. The container name follows it.
 const ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 fn test(pod: &Value) -> Option<Violation> {

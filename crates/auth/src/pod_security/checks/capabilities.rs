@@ -1,4 +1,4 @@
-//! No capability is added to those that containers have anyway.
+//! Forbids adding capabilities beyond the default set.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +35,7 @@ fn test(pod: &Value) -> Option<Violation> {
     Some(Violation { reason: "non-default capabilities", detail })
 }
 
-/// Which containers add a capability that is none of these, in the words of messages.
+/// Describes the containers that add a capability outside `allowed`.
 pub(super) fn added(pod: &Value, allowed: &[&str]) -> Option<String> {
     let mut others = BTreeSet::new();
     let bad = names(pod, |container| {

@@ -1,4 +1,4 @@
-//! All capabilities are dropped, and none but that for low ports is added.
+//! Requires dropping all capabilities, and allows adding only `NET_BIND_SERVICE`.
 
 use api::kinds::read::items;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Network, processes and IPC are not those of the node.
+//! Forbids the host's network, PID and IPC namespaces.
 
 use api::kinds::read::is_true;
 use serde_json::Value;

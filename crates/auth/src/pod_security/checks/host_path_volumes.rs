@@ -1,4 +1,4 @@
-//! No volume is a folder of the node.
+//! Forbids `hostPath` volumes.
 
 use api::kinds::read::{items, text};
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! No port of the node is taken.
+//! Forbids host ports.
 
 use std::collections::BTreeSet;
 

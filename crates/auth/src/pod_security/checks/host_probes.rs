@@ -1,4 +1,4 @@
-//! Probes and hooks ask the pod itself, and no other host in the node's name.
+//! Forbids `host` in probes and lifecycle hooks, which would make the node connect to other hosts.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! No container is privileged.
+//! Forbids privileged containers.
 
 use api::kinds::read::is_true;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! `/proc` is masked as usual; `baseline` lets pods with users of their own see it all.
+//! Requires the default `/proc` masks. `baseline` exempts pods that use a user namespace.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Volumes are of the kinds that the cluster looks after.
+//! Allows only the volume types that the cluster manages.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ const ALLOWED: [&str; 9] = [
     "secret",
 ];
 
-/// The others there are, in the order in which upstream looks for them.
+/// The other volume types, in the order in which upstream checks them.
 const OTHERS: [&str; 21] = [
     "hostPath",
     "gcePersistentDisk",

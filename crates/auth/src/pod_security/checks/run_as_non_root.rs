@@ -1,4 +1,4 @@
-//! Containers state that they do not run as root.
+//! Requires `runAsNonRoot: true`.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! Nobody asks to be root.
+//! Forbids `runAsUser: 0`.
 
 use serde_json::Value;
 

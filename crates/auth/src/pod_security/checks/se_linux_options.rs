@@ -1,4 +1,4 @@
-//! SELinux confines containers as such: no other user, no role, and no type but those for containers.
+//! Forbids a custom SELinux user or role, and allows only the container types.
 
 use std::collections::BTreeSet;
 

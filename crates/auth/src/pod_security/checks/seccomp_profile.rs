@@ -1,4 +1,4 @@
-//! Seccomp is not turned off: by the annotations of old before 1.19, by the field since.
+//! Forbids disabling seccomp: by annotation before 1.19, and by field since.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ pub(super) const CHECK: Check = Check { id: ID, since: &[(0, by_annotations), (1
 
 const OF_POD: &str = "seccomp.security.alpha.kubernetes.io/pod";
 
-/// With the container's name after it.
+/// The annotation prefix. The container name follows it.
 const OF_CONTAINER: &str = "container.seccomp.security.alpha.kubernetes.io/";
 
 fn by_annotations(pod: &Value) -> Option<Violation> {
@@ -34,7 +34,7 @@ fn by_annotations(pod: &Value) -> Option<Violation> {
     (!bad.is_empty()).then_some(Violation { reason: REASON, detail })
 }
 
-/// Fields that name a profile which confines nothing.
+/// Checks for fields that set an unconfined profile.
 pub(super) fn by_fields(pod: &Value) -> Option<Violation> {
     let mut types = BTreeSet::new();
     let mut bad = |context: Option<&'_ Value>| {
@@ -50,12 +50,12 @@ pub(super) fn by_fields(pod: &Value) -> Option<Violation> {
     Some(Violation { reason: REASON, detail })
 }
 
-/// The type of profile that a security context names.
+/// Returns the seccomp profile type of a security context.
 pub(super) fn profile(context: &Value) -> Option<&str> {
     given(context, "/seccompProfile").map(|profile| text(profile, "/type"))
 }
 
-/// Whether a type of profile confines at all.
+/// Returns whether a profile type confines the container.
 pub(super) fn confines(profile: &str) -> bool {
     matches!(profile, "Localhost" | "RuntimeDefault")
 }

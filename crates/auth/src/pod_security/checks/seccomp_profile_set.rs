@@ -1,4 +1,4 @@
-//! Seccomp is turned on, by the pod or by each container.
+//! Requires a seccomp profile on the pod or on every container.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! Only parameters of the kernel that concern nobody but the pod are set.
+//! Allows only the safe sysctls, which affect nothing outside the pod.
 
 use api::kinds::read::{items, text};
 use serde_json::Value;
@@ -16,7 +16,7 @@ pub(super) const CHECK: Check = Check {
     instead_of: "",
 };
 
-/// In the order in which they became known as safe.
+/// In the order in which upstream added them.
 const SAFE: [&str; 12] = [
     "kernel.shm_rmid_forced",
     "net.ipv4.ip_local_port_range",

@@ -1,11 +1,11 @@
-//! What each check says of pods, as a table.
+//! Table tests of each check.
 
 use serde_json::{Value, json};
 
 use super::*;
 
-/// What `restricted` as of `minor` says of a pod with these fields beside what it needs to be allowed; empty for nothing.
-/// `container` is that of the container `c`.
+/// Checks the `restricted` violations, at version `minor`, of a compliant pod with these fields merged in. `container`
+/// is merged into container `c`. An empty `expect` means no violation.
 fn check(minor: u32, spec: Value, container: Value, expect: &str) {
     check_at(Level::Restricted, minor, hardened(spec, container), expect);
 }
@@ -25,7 +25,7 @@ fn hardened(spec: Value, container: Value) -> Value {
     pod
 }
 
-/// RFC 7396, but that null stays.
+/// Like RFC 7396, except that null is kept.
 fn merge(into: &mut Value, from: Value) {
     match (into, from) {
         (Value::Object(into), Value::Object(from)) => {
@@ -40,7 +40,7 @@ fn secured(context: Value) -> Value {
 }
 
 #[test]
-fn the_table_is_in_the_order_of_messages() {
+fn checks_are_sorted_by_id() {
     for checks in [&BASELINE[..], &RESTRICTED[..]] {
         assert!(checks.is_sorted_by(|a, b| a.id < b.id), "{:?}", checks.iter().map(|one| one.id).collect::<Vec<_>>());
         assert!(checks.iter().all(|one| one.since.is_sorted_by(|a, b| a.0 < b.0)));
@@ -50,7 +50,7 @@ fn the_table_is_in_the_order_of_messages() {
 }
 
 #[test]
-fn a_hardened_pod_is_restricted_and_an_ordinary_one_baseline() {
+fn hardened_pod_is_restricted_and_default_pod_is_baseline() {
     for minor in [0, 8, 19, 22, 25, 34, 35, 99] {
         check(minor, json!({}), json!({}), "");
     }
@@ -77,7 +77,7 @@ fn a_hardened_pod_is_restricted_and_an_ordinary_one_baseline() {
 }
 
 #[test]
-fn the_node_is_kept_from_pods() {
+fn forbids_host_access() {
     let none = || json!({});
     check(
         0,
@@ -117,7 +117,7 @@ fn the_node_is_kept_from_pods() {
 }
 
 #[test]
-fn containers_get_no_more_rights_than_usual() {
+fn forbids_extra_privileges() {
     let none = || json!({});
     check(
         36,
@@ -146,7 +146,7 @@ fn containers_get_no_more_rights_than_usual() {
 }
 
 #[test]
-fn nobody_is_root_but_among_users_of_his_own() {
+fn forbids_root_except_in_user_namespace() {
     let none = || json!({});
     let root = || secured(json!({ "runAsUser": 0 }));
     check(22, root(), none(), "");
@@ -175,7 +175,7 @@ fn nobody_is_root_but_among_users_of_his_own() {
 }
 
 #[test]
-fn what_confines_containers_stays_on() {
+fn forbids_disabling_confinement() {
     let none = || json!({});
     let unmasked = || secured(json!({ "procMount": "Unmasked" }));
     let masked = r#"procMount (container "c" must not set securityContext.procMount to "Unmasked")"#;
@@ -230,7 +230,7 @@ fn what_confines_containers_stays_on() {
 }
 
 #[test]
-fn labels_and_kernel_settings_are_those_that_harm_nobody_else() {
+fn allows_only_safe_selinux_options_and_sysctls() {
     let none = || json!({});
     let linux = |options: Value| secured(json!({ "seLinuxOptions": options }));
     check(36, linux(json!({ "type": "container_t", "level": "s0" })), none(), "");

@@ -1,4 +1,4 @@
-//! No container is a process of a Windows node.
+//! Forbids Windows HostProcess containers.
 
 use api::kinds::read::is_true;
 use serde_json::Value;

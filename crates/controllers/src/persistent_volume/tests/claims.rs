@@ -1,9 +1,9 @@
-//! What becomes of claims, as tables.
+//! Table-driven tests of claim reconciliation.
 
 use super::*;
 
 #[test]
-fn a_claim_gets_what_it_or_the_volume_names() {
+fn binds_prebound_claims_and_volumes() {
     let free = || volume("2Gi", json!({}));
     let world = |claim: Value, volume: Value| World::default().claimed(claim).volume(volume);
     let names = |change: Value| claim("".into(), with(json!({ "spec": { "volumeName": "v" } }), change));
@@ -28,7 +28,7 @@ fn a_claim_gets_what_it_or_the_volume_names() {
 }
 
 #[test]
-fn a_claim_without_a_volume_tells_why() {
+fn pending_claim_reports_reason() {
     let check = |name: &str, kind: Option<Value>, change: Value, expect: &[&str]| {
         let world = World::default().claimed(claim(name.into(), change));
         check_claim(&kind.into_iter().fold(world, |world, kind| world.class(name, kind)), expect);
@@ -56,7 +56,7 @@ fn a_claim_without_a_volume_tells_why() {
 }
 
 #[test]
-fn a_volume_of_a_class_that_waits_is_the_schedulers_to_choose() {
+fn delayed_binding_is_left_to_scheduler() {
     let own = |change: Value| volume("2Gi", with(json!({ "spec": { "storageClassName": "x" } }), change));
     let world = |volume: Value| {
         let world = World::default().claimed(claim("x".into(), json!({}))).volume(volume);
@@ -68,7 +68,7 @@ fn a_volume_of_a_class_that_waits_is_the_schedulers_to_choose() {
 }
 
 #[test]
-fn claims_from_before_get_the_default_class() {
+fn assigns_default_class_retroactively() {
     let old = |class: Value| claim(class, json!({}));
     let default = |at: &str| {
         let metadata = json!({ "creationTimestamp": at, "annotations": { DEFAULT_ANNOTATION: "true" } });
@@ -86,7 +86,7 @@ fn claims_from_before_get_the_default_class() {
 }
 
 #[test]
-fn what_was_bound_is_kept_or_lost() {
+fn bound_claim_stays_bound_or_is_lost() {
     let world = |claim: Value, volume: Value| World::default().claimed(claim).volume(volume);
     let is = |change: Value| with(json!({ "status": { "accessModes": ["ReadWriteOnce"] } }), change);
     check_claim(&world(with(bound("v"), is(json!({}))), taken("u-c", json!({}))), &[]);

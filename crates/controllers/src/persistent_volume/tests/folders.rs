@@ -1,9 +1,9 @@
-//! Volumes that are folders of a node.
+//! Tests of the built-in local provisioner.
 
 use super::*;
 
 #[test]
-fn a_claim_of_ours_gets_a_folder_of_its_node() {
+fn provisions_local_volume_on_node() {
     let selected = json!({ "metadata": { "annotations": { SELECTED_NODE: "n1" } } });
     let world = World::default().class(LOCAL_CLASS, class(LOCAL, LATER)).ready("n1").ready("n2");
     let mut world = world.claimed(claim(LOCAL_CLASS.into(), selected));
@@ -22,7 +22,7 @@ fn a_claim_of_ours_gets_a_folder_of_its_node() {
     assert_eq!(done, ["update persistentvolumes/status pvc-u-c", "delete persistentvolumes pvc-u-c "]);
 }
 
-/// A claim of ours that has been asked for already, on this node or any.
+/// Returns a claim that is annotated for the local provisioner, with an optional selected node.
 fn asked(node: Option<&str>, change: Value) -> Value {
     let keys = ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
     let annotations = json!({ keys[0]: LOCAL, keys[1]: LOCAL, SELECTED_NODE: node });
@@ -30,23 +30,23 @@ fn asked(node: Option<&str>, change: Value) -> Value {
 }
 
 #[test]
-fn what_no_folder_can_be_is_told() {
+fn reports_unsupported_claims() {
     let why =
         |why: &str| format!("event ProvisioningFailed: failed to provision volume with StorageClass \"x\": {why}");
     let check = |change: Value, expect: &str| {
         let world = World::default().class("x", class(LOCAL, "Immediate")).ready("n1");
         assert_eq!(world.claimed(asked(None, change)).told(&CONTROLLER, &of_claim()), [why(expect)]);
     };
-    check(json!({ "spec": { "volumeMode": "Block" } }), "a folder is no block device: volumeMode has to be Filesystem");
+    check(json!({ "spec": { "volumeMode": "Block" } }), "block volumes are not supported: volumeMode must be Filesystem");
     check(json!({ "spec": { "selector": {} } }), "claim Selector is not supported");
-    check(json!({ "spec": { "dataSource": {} } }), "volumes begin empty: dataSource is not supported");
+    check(json!({ "spec": { "dataSource": {} } }), "dataSource is not supported: local volumes start empty");
     let nowhere = World::default().class("x", class(LOCAL, "Immediate")).claimed(asked(None, json!({})));
-    assert_eq!(nowhere.told(&CONTROLLER, &of_claim()), [why("no node is ready for it")]);
+    assert_eq!(nowhere.told(&CONTROLLER, &of_claim()), [why("no eligible node is ready")]);
     assert!(nowhere.plan(&CONTROLLER, &of_claim()).wake_at.is_some());
 }
 
 #[test]
-fn a_node_is_where_the_class_lets_it_be() {
+fn respects_allowed_topologies() {
     let allowed = json!([{ "matchLabelExpressions": [{ "key": "kubernetes.io/hostname", "values": ["n2"] }] }]);
     let world = |mode: &str, node: Option<&str>| {
         let class = with(class(LOCAL, mode), json!({ "allowedTopologies": allowed }));
@@ -67,7 +67,7 @@ fn a_node_is_where_the_class_lets_it_be() {
 }
 
 #[test]
-fn a_local_volume_is_marked_once_a_pod_has_started_with_it() {
+fn marks_volume_initialized_after_pod_starts() {
     use api::kinds::{pod::POD, storage_class::LOCAL_INITIALIZED};
 
     let selected = json!({ "metadata": { "annotations": { SELECTED_NODE: "n1" } } });
@@ -76,7 +76,7 @@ fn a_local_volume_is_marked_once_a_pod_has_started_with_it() {
         ("n1", "Pending", json!({ "waiting": {} }), None),
         ("n1", "Running", state("running", "03"), Some("true")),
         ("n1", "Succeeded", state("terminated", "03"), Some("true")),
-        // It used an earlier claim of this name.
+        // The pod used an earlier claim of this name.
         ("n1", "Succeeded", state("terminated", "01"), None),
         ("n2", "Running", state("running", "03"), None),
     ] {

@@ -1,4 +1,4 @@
-//! What becomes of volumes, as tables.
+//! Table-driven tests of volume reconciliation.
 
 use super::*;
 
@@ -7,7 +7,7 @@ fn check_volume(world: &World, expect: &[&str]) {
 }
 
 #[test]
-fn a_volume_says_whose_it_is() {
+fn volume_phase_follows_claim() {
     let new = |change: Value| volume("1Gi", with(json!({ "status": { "phase": "Pending" } }), change));
     let phase = |world: &World| {
         let plan = world.plan(&CONTROLLER, &Key::new("", "v"));
@@ -39,14 +39,14 @@ fn a_volume_says_whose_it_is() {
 }
 
 impl World {
-    /// The claim has this volume.
+    /// Adds a claim that is bound to the named volume.
     fn claimed_as(self, name: &str) -> Self {
         self.claimed(bound(name))
     }
 }
 
 #[test]
-fn a_volume_that_is_let_go_stays_meant_for_whom_a_person_meant_it() {
+fn unbinding_preserves_user_prebinding() {
     let freed = |change: Value| {
         let world = World::default().volume(taken("u-c", change)).claimed_as("other");
         let plan = world.plan(&CONTROLLER, &Key::new("", "v"));
@@ -63,7 +63,7 @@ fn released(policy: &str, change: Value) -> World {
 }
 
 #[test]
-fn a_released_volume_is_kept_deleted_or_told_of() {
+fn applies_reclaim_policy() {
     let failed = |why: &str| [VOLUME_STATUS.to_owned(), format!("event {why}")];
     let check = |policy: &str, change: Value, why: &str| {
         let told = released(policy, change).told(&CONTROLLER, &Key::new("", "v"));
@@ -82,7 +82,7 @@ fn a_released_volume_is_kept_deleted_or_told_of() {
     check("Delete", json!({ "metadata": { "annotations": { PROVISIONED_BY: "a.b/c" } } }), "");
 }
 
-/// A change that makes a volume one of ours, on node `n1`.
+/// Returns a patch that makes a volume a local volume on node `n1`.
 fn ours(finalizers: &[&str], going: bool) -> Value {
     let here = json!({ "key": "kubernetes.io/hostname", "operator": "In", "values": ["n1"] });
     let affinity = json!({ "required": { "nodeSelectorTerms": [{ "matchExpressions": [here] }] } });
@@ -94,7 +94,7 @@ fn ours(finalizers: &[&str], going: bool) -> Value {
 }
 
 #[test]
-fn the_data_of_ours_goes_before_the_volume_does() {
+fn removes_local_data_before_volume() {
     let (delete, remove) = ("delete persistentvolumes v ", "remove data n1 h");
     let check = |world: World, expect: &[&str]| check_volume(&world, expect);
     check(released("Delete", ours(&[REMOVE_DATA], false)), &[delete]);
@@ -111,7 +111,7 @@ fn the_data_of_ours_goes_before_the_volume_does() {
     check(failed("Released"), &[VOLUME_STATUS, "event VolumeFailedDelete: no answer"]);
     check(failed("Failed"), &[remove, UPDATE_VOLUME]);
     let nowhere = with(ours(&[REMOVE_DATA], true), json!({ "spec": { "nodeAffinity": null } }));
-    let why = "event VolumeFailedDelete: nodeAffinity does not name a node by kubernetes.io/hostname";
+    let why = "event VolumeFailedDelete: nodeAffinity does not select a node by kubernetes.io/hostname";
     check(released("Delete", nowhere), &[VOLUME_STATUS, why]);
     let unbound = with(volume("1Gi", ours(&[REMOVE_DATA], true)), json!({}));
     check(World::default().volume(unbound), &[UPDATE_VOLUME]);

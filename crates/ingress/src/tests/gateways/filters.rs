@@ -1,10 +1,10 @@
-//! What a rule has the proxy do beyond passing a request on.
+//! Tests retries and CORS.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::*;
 
-/// A backend that answers with these statuses, one after the other, and with the body it got; to 0 it says nothing.
+/// Starts a backend that echoes the body with each of these statuses in turn. For status 0 it never responds.
 async fn scripted(statuses: &'static [u16]) -> SocketAddr {
     let (listener, asked) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::new(AtomicUsize::new(0)));
     let address = listener.local_addr().unwrap();
@@ -27,7 +27,7 @@ async fn scripted(statuses: &'static [u16]) -> SocketAddr {
     address
 }
 
-/// A proxy with one rule that leads to such a backend, and its port.
+/// Starts a proxy with one rule for a scripted backend, and returns it with its port.
 async fn ruled(mut rule: Value, statuses: &'static [u16]) -> (Proxy, u16) {
     let (web, port) = (scripted(statuses).await, free().await);
     rule["backendRefs"] = json!([{ "name": "web", "port": 80 }]);
@@ -36,7 +36,7 @@ async fn ruled(mut rule: Value, statuses: &'static [u16]) -> (Proxy, u16) {
 }
 
 #[tokio::test]
-async fn a_request_is_asked_again_as_its_rule_says() {
+async fn retries_according_to_policy() {
     let retry = json!({ "codes": [500, 503], "attempts": 2, "backoff": "1ms" });
     let rule = json!({ "retry": retry, "timeouts": { "backendRequest": "1s" } });
     let cases: [(&str, usize, &'static [u16], u16); 6] = [
@@ -56,7 +56,7 @@ async fn a_request_is_asked_again_as_its_rule_says() {
 }
 
 #[tokio::test]
-async fn the_filter_alone_tells_browsers_what_other_origins_may() {
+async fn cors_filter_overrides_backend_headers() {
     let cors = json!({ "allowOrigins": ["https://*.b.test"], "allowMethods": ["*"], "allowCredentials": true });
     let (_proxy, port) = ruled(json!({ "filters": [{ "type": "CORS", "cors": cors }] }), &[200, 200]).await;
     let (known, may) = ("https://x.b.test", "allow-credentials=true allow-origin=https://x.b.test");

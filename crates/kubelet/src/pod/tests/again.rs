@@ -1,4 +1,4 @@
-//! One container ends, and all begin anew.
+//! Tests of the `RestartAllContainers` rule.
 
 use super::*;
 
@@ -6,7 +6,7 @@ fn rule(action: &str, operator: &str, code: i32) -> Value {
     json!({"action": action, "exitCodes": {"operator": operator, "values": [code]}})
 }
 
-/// Two containers after an init container and a sidecar; the first has rules.
+/// Returns a pod with an init container, a sidecar and two containers, the first of which has `rules`.
 fn pod(rules: &[Value]) -> Value {
     let mut spec = spec(&[container("a"), container("b")]);
     spec["restartPolicy"] = "Never".into();
@@ -30,14 +30,14 @@ fn script(name: &str, attempt: u32) -> Act {
 fn restarting(world: &World) -> (Value, Value) {
     let status = world.status();
     let mut all = status["conditions"].as_array().unwrap().iter();
-    let one = all.find(|one| one["type"] == "AllContainersRestarting").expect("it is told");
+    let one = all.find(|one| one["type"] == "AllContainersRestarting").expect("the condition is set");
     (one["status"].clone(), one["reason"].clone())
 }
 
 const NAMES: [&str; 4] = ["first", "side", "a", "b"];
 
 #[test]
-fn all_containers_begin_anew_in_order_and_keep_their_ground() {
+fn restarts_all_containers_in_order_in_same_sandbox() {
     let mut world = World::new(pod(&[rule("RestartAllContainers", "In", 42)]), script);
     world.run_to(5);
     assert_eq!(restarting(&world), (json!("False"), Value::Null));
@@ -48,12 +48,12 @@ fn all_containers_begin_anew_in_order_and_keep_their_ground() {
     assert_eq!((&world.status()["phase"], &world.status()["podIP"]), (&json!("Running"), &address));
     assert_eq!(world.observed.sandboxes.len(), 1);
     let last = |at: &str| world.status().pointer(&format!("{at}/lastState/terminated")).cloned().unwrap();
-    assert_eq!(last("/containerStatuses/0")["exitCode"], 42, "who wanted it tells why");
+    assert_eq!(last("/containerStatuses/0")["exitCode"], 42, "the triggering container keeps its exit code");
     let swept = last("/containerStatuses/1");
     assert_eq!((&swept["exitCode"], &swept["reason"]), (&json!(137), &json!("RestartingAllContainers")));
     assert_eq!(restarting(&world), (json!("False"), Value::Null));
     assert!(world.events.contains(&"11 Killing spec.containers{b} killing".to_owned()), "{:#?}", world.events);
-    assert!(!world.steps.iter().any(|step| step.ends_with("RunHook")), "nobody waits for hooks");
+    assert!(!world.steps.iter().any(|step| step.ends_with("RunHook")), "hooks are skipped");
     let starts: Vec<&String> = world.steps.iter().filter(|step| step.ends_with("StartContainer")).collect();
     assert_eq!(
         starts,
@@ -65,7 +65,7 @@ fn all_containers_begin_anew_in_order_and_keep_their_ground() {
 }
 
 #[test]
-fn the_first_rule_that_fits_decides() {
+fn first_matching_rule_wins() {
     let check = |rules: &[Value], expect: [&str; 2], phase: &str| {
         let mut world = World::new(pod(rules), script);
         world.run_to(30);
@@ -79,7 +79,7 @@ fn the_first_rule_that_fits_decides() {
 }
 
 #[test]
-fn one_that_ends_at_once_does_not_keep_its_node_busy() {
+fn immediate_exits_are_rate_limited() {
     let mut spec = spec(&[container("a")]);
     spec["containers"][0]["restartPolicyRules"] = json!([rule("RestartAllContainers", "In", 42)]);
     let mut world = World::new(spec, |_, _| Act::End(0, 42));
@@ -89,7 +89,7 @@ fn one_that_ends_at_once_does_not_keep_its_node_busy() {
 }
 
 #[test]
-fn a_deletion_meanwhile_ends_them() {
+fn deletion_during_restart_terminates_containers() {
     let script = |name: &str, attempt| if name == "b" { Act::Deaf } else { script(name, attempt) };
     let mut world = World::new(pod(&[rule("RestartAllContainers", "In", 42)]), script);
     world.run_to(11);
@@ -99,7 +99,7 @@ fn a_deletion_meanwhile_ends_them() {
 }
 
 #[test]
-fn an_agent_that_dies_meanwhile_reaches_the_same_end() {
+fn kubelet_crash_during_restart_converges() {
     let life = |dies_after: Option<usize>, seed: Option<u64>| {
         let mut world = World::new(pod(&[rule("RestartAllContainers", "In", 42)]), script);
         (world.dies_after, world.seed) = (dies_after, seed);
@@ -109,6 +109,6 @@ fn an_agent_that_dies_meanwhile_reaches_the_same_end() {
     let expect = life(None, None);
     for at in 1..=expect.2 {
         let found = life(Some(at), Some(u64::try_from(at).unwrap()));
-        assert_eq!((found.0, found.1), (expect.0.clone(), expect.1.clone()), "the agent died after step {at}");
+        assert_eq!((found.0, found.1), (expect.0.clone(), expect.1.clone()), "the kubelet crashed after step {at}");
     }
 }

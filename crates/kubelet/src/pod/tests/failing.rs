@@ -1,11 +1,11 @@
-//! Steps that keep failing: tried again with pauses, and told of.
+//! Tests that failing steps are retried with backoff and reported.
 
 use super::{world::World, *};
 
-/// In a minute: after 1 s, 2 s, 4 s, 8 s, then every 10 s.
+/// Tries per minute: after 1 s, 2 s, 4 s and 8 s, then every 10 s.
 const TRIES_MAX: usize = 10;
 
-/// A pod that lives for a minute, is deleted, and given another, while steps of this name fail.
+/// Runs a pod for a minute, deletes it and runs another minute, while the step named `broken` fails.
 fn tried(broken: &'static str) -> World {
     let mut one = container("a");
     one["lifecycle"] = json!({"preStop": {"exec": {"command": ["bye"]}}});
@@ -18,7 +18,7 @@ fn tried(broken: &'static str) -> World {
 }
 
 #[test]
-fn a_step_that_keeps_failing_is_tried_with_pauses_and_told_of() {
+fn failing_steps_back_off_and_record_events() {
     for broken in [
         "PrepareVolumes",
         "AttachNetwork",
@@ -37,6 +37,6 @@ fn a_step_that_keeps_failing_is_tried_with_pauses_and_told_of() {
         let tries = world.steps.iter().filter(|step| step.ends_with(&format!(" {broken}"))).count();
         assert!((1..=2 * TRIES_MAX).contains(&tries), "{broken} was tried {tries} times in two minutes");
         let told = world.events.iter().any(|event| event.contains("it is broken"));
-        assert!(told, "nobody was told that {broken} fails: {:#?}", world.events);
+        assert!(told, "no Event reports that {broken} fails: {:#?}", world.events);
     }
 }

@@ -1,4 +1,4 @@
-//! Single plans: hooks, lanes in flight, what is left of a pod that is gone.
+//! Tests of single plans: hooks, step sequences in flight and orphaned pods.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::{
     step::Hook,
 };
 
-/// One plan for a world as it is, with these lanes in flight and results.
+/// Computes one plan for `world` with the given sequences in flight and results.
 fn once(world: &World, history: &History, in_flight: &[LaneKey], results: &[StepResult]) -> crate::Plan {
     let pod = Pod::read(world.object.as_ref().unwrap()).unwrap();
     let in_flight: BTreeSet<LaneKey> = in_flight.iter().cloned().collect();
@@ -29,7 +29,7 @@ fn once(world: &World, history: &History, in_flight: &[LaneKey], results: &[Step
     })
 }
 
-/// What came of a step.
+/// Builds a step result.
 fn of(world: &World, step: Step, outcome: Outcome) -> StepResult {
     StepResult { step, started_at: world.now, finished_at: world.now, outcome }
 }
@@ -40,7 +40,7 @@ fn steps(lanes: &[Lane]) -> Vec<String> {
 }
 
 #[test]
-fn a_hook_comes_before_the_stop_and_shares_its_grace() {
+fn pre_stop_hook_runs_first_and_shares_grace_period() {
     let mut one = container("a");
     one["lifecycle"] = json!({"preStop": {"exec": {"command": ["bye"]}}});
     let mut world = World::new(spec(&[one]), |_, _| Act::Serve);
@@ -50,7 +50,7 @@ fn a_hook_comes_before_the_stop_and_shares_its_grace() {
     assert_eq!(steps(&first.lanes), ["RunHook"]);
     let deadline = first.lanes[0].deadline.unwrap();
     assert_eq!(crate::text::between(world.now, deadline).as_secs(), 20);
-    // The grace is shortened: the same lane, sooner.
+    // A shorter grace period gives the same steps an earlier deadline.
     world.delete(5);
     let second = once(&world, &first.history, &[container_key("a")], &[]);
     assert!(second.lanes[0].deadline.unwrap() < deadline);
@@ -65,7 +65,7 @@ fn a_hook_comes_before_the_stop_and_shares_its_grace() {
 }
 
 #[test]
-fn a_container_is_not_up_before_its_hook_has_ended() {
+fn container_is_not_started_until_post_start_finishes() {
     let mut one = container("a");
     one["lifecycle"] = json!({"postStart": {"exec": {"command": ["hi"]}}});
     let mut world = World::new(spec(&[one]), |_, _| Act::Serve);
@@ -85,7 +85,7 @@ fn a_container_is_not_up_before_its_hook_has_ended() {
 }
 
 #[test]
-fn a_pull_under_way_is_given_up_when_the_pod_is_deleted() {
+fn deletion_cancels_pull_in_flight() {
     let mut world = World::new(spec(&[container("a")]), |_, _| Act::Serve);
     world.broken.insert("PullImage");
     world.run_to(1);
@@ -97,7 +97,7 @@ fn a_pull_under_way_is_given_up_when_the_pod_is_deleted() {
 }
 
 #[test]
-fn an_orphan_is_taken_away() {
+fn removes_orphaned_pod() {
     let mut world = World::new(spec(&[container("a")]), |_, _| Act::Serve);
     world.run_to(1);
     let none = BTreeSet::new();
@@ -114,7 +114,7 @@ fn an_orphan_is_taken_away() {
 }
 
 #[test]
-fn what_is_left_of_an_orphan_is_tried_with_pauses() {
+fn orphan_cleanup_backs_off() {
     let mut world = World::new(spec(&[container("a")]), |_, _| Act::Serve);
     world.run_to(1);
     world.observed.containers.clear();
@@ -123,26 +123,26 @@ fn what_is_left_of_an_orphan_is_tried_with_pauses() {
     let failed = of(&world, Step::RemoveVolumes, Outcome::Failed { message: "busy".into() });
     let second = plan_orphan(&world.observed, &first.history, &[failed], &none, world.now);
     assert!(second.lanes.is_empty() && !second.finished);
-    let wake = second.wake_at.expect("it is tried again");
+    let wake = second.wake_at.expect("a retry is scheduled");
     let third = plan_orphan(&world.observed, &second.history, &[], &none, wake);
     assert_eq!(steps(&third.lanes), steps(&first.lanes));
 }
 
 #[test]
-fn a_pod_that_was_quick_still_tells_of_its_start() {
+fn short_lived_pod_still_reports_start() {
     let mut never = spec(&[container("a")]);
     never["restartPolicy"] = "Never".into();
     let mut world = World::new(never, |_, _| Act::End(1, 0));
     world.run_to(1);
-    assert!(world.running().is_empty(), "it has ended");
+    assert!(world.running().is_empty(), "the container has exited");
     let first = once(&world, &world.history, &[container_key("a")], &[]);
     assert_eq!(steps(&first.lanes), ["ReadTerminationMessage"]);
     let read = of(&world, first.lanes[0].steps[0].clone(), Outcome::Text(String::new()));
-    // The lane that started it has not said so yet: nothing displaces it, and nothing is taken away meanwhile.
+    // The start sequence has not reported yet. Nothing preempts it, and nothing is torn down meanwhile.
     let during = once(&world, &first.history, &[container_key("a")], &[read]);
-    assert!(during.history.ending.is_some(), "its work is done");
+    assert!(during.history.ending.is_some(), "the pod has completed");
     assert!(during.lanes.iter().all(|lane| !matches!(lane.key, LaneKey::Container(_) | LaneKey::Pod)), "{during:?}");
-    // A deletion does.
+    // A deletion does preempt it.
     world.delete(30);
     let deleted = once(&world, &during.history, &[container_key("a")], &[]);
     assert!(deleted.lanes.iter().any(|lane| lane.key == container_key("a") && lane.steps.is_empty()));

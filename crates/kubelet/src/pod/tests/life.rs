@@ -1,4 +1,4 @@
-//! From start to end, also with an agent that dies at any step.
+//! Tests of a pod's whole lifecycle, including kubelet crashes at every step.
 
 use super::*;
 
@@ -10,7 +10,7 @@ fn check_states(world: &World, phase: &str, expect: &[(&str, &str)]) {
 }
 
 #[test]
-fn a_pod_starts_and_says_so() {
+fn pod_starts_and_reports_status() {
     let mut world = World::new(spec(&[container("a"), container("b")]), |_, _| Act::Serve);
     world.run_to(5);
     check_states(&world, "Running", &[("a", "running 0 ready"), ("b", "running 0 ready")]);
@@ -46,13 +46,13 @@ fn a_pod_starts_and_says_so() {
 }
 
 #[test]
-fn a_status_that_stays_is_written_once() {
+fn unchanged_status_is_written_once() {
     let mut world = World::new(spec(&[container("a")]), |_, _| Act::Serve);
     world.run_to(5);
     let writes = world.writes;
     world.run_to(600);
     assert_eq!(world.writes, writes);
-    // What another wrote is set right.
+    // A status that another writer changed is corrected.
     world.object.as_mut().unwrap()["status"]["conditions"][2]["status"] = "False".into();
     let since = world.status()["conditions"][1]["lastTransitionTime"].clone();
     world.run_to(601);
@@ -61,7 +61,7 @@ fn a_status_that_stays_is_written_once() {
 }
 
 #[test]
-fn crashes_wait_longer_each_time() {
+fn crash_loop_backoff_grows() {
     let mut world = World::new(spec(&[container("a")]), |_, _| Act::End(1, 3));
     world.run_to(1_000);
     let starts: Vec<i64> =
@@ -82,11 +82,11 @@ fn crashes_wait_longer_each_time() {
             .contains(&"2 BackOff spec.containers{a} Back-off restarting failed container a in pod p_n(u)".to_owned())
     );
     assert!(world.events.contains(&"1 Pulled spec.containers{a} Container image \"img:1\" already present on machine and can be accessed by the pod".to_owned()));
-    assert_eq!(world.observed.containers.len(), 1, "older ones are removed");
+    assert_eq!(world.observed.containers.len(), 1, "older attempts are removed");
 }
 
 #[test]
-fn crashes_wait_no_longer_than_is_set() {
+fn crash_loop_backoff_respects_configured_maximum() {
     let mut world = World::new(spec(&[container("a")]), |_, _| Act::End(1, 3));
     world.node.config.crash_wait = std::time::Duration::from_secs(15);
     world.run_to(60);
@@ -95,7 +95,7 @@ fn crashes_wait_no_longer_than_is_set() {
 }
 
 #[test]
-fn a_clock_that_goes_back_keeps_no_container_from_its_start() {
+fn clock_set_back_does_not_delay_restart() {
     let mut world =
         World::new(spec(&[container("a")]), |_, attempt| if attempt == 2 { Act::Serve } else { Act::End(1, 1) });
     world.run_to(5);
@@ -106,7 +106,7 @@ fn a_clock_that_goes_back_keeps_no_container_from_its_start() {
 }
 
 #[test]
-fn a_long_run_forgets_crashes() {
+fn long_run_resets_backoff() {
     let script = |_: &str, attempt: u32| if attempt == 3 { Act::End(601, 1) } else { Act::End(1, 1) };
     let mut world = World::new(spec(&[container("a")]), script);
     world.run_to(700);
@@ -116,7 +116,7 @@ fn a_long_run_forgets_crashes() {
 }
 
 #[test]
-fn policies_decide_how_a_pod_ends() {
+fn restart_policy_determines_final_phase() {
     let check = |policy: &str, script: world::Script, phase: &str, expect: &str| {
         let mut spec = spec(&[container("a")]);
         spec["restartPolicy"] = policy.into();
@@ -125,7 +125,7 @@ fn policies_decide_how_a_pod_ends() {
         check_states(&world, phase, &[("a", expect)]);
         let over = phase != "Running";
         assert_eq!(world.observed.network.is_none(), over);
-        assert_eq!(world.observed.containers.len(), 1, "kept for its log");
+        assert_eq!(world.observed.containers.len(), 1, "the container is kept for its log");
     };
     check("Never", |_, _| Act::End(1, 0), "Succeeded", "Completed 0 unready");
     check("Never", |_, _| Act::End(1, 7), "Failed", "Error 0 unready");
@@ -137,7 +137,7 @@ fn policies_decide_how_a_pod_ends() {
 }
 
 #[test]
-fn init_containers_run_in_order_and_sidecars_beside() {
+fn init_containers_run_in_order_alongside_sidecars() {
     let mut spec = spec(&[container("main")]);
     let mut sidecar = container("side");
     sidecar["restartPolicy"] = "Always".into();
@@ -174,7 +174,7 @@ fn init_containers_run_in_order_and_sidecars_beside() {
 }
 
 #[test]
-fn a_failing_init_container_ends_a_pod_that_never_restarts() {
+fn failed_init_container_fails_pod_with_policy_never() {
     let mut spec = spec(&[container("main")]);
     spec["initContainers"] = json!([container("first")]);
     let mut world = World::new(spec.clone(), |_, _| Act::End(1, 1));
@@ -187,7 +187,7 @@ fn a_failing_init_container_ends_a_pod_that_never_restarts() {
 }
 
 #[test]
-fn a_deleted_pod_leaves_nothing() {
+fn deleted_pod_is_cleaned_up() {
     let check = |script: world::Script, grace: i64, second: i64, phase: &str| {
         let mut spec = spec(&[container("a")]);
         let mut sidecar = container("side");
@@ -217,7 +217,7 @@ fn a_deleted_pod_leaves_nothing() {
 }
 
 #[test]
-fn what_never_ran_is_lost_with_its_pod_unless_its_turn_had_not_come() {
+fn deletion_marks_unstarted_containers_lost_unless_not_due() {
     let check = |inits: &[&str], broken: &'static str, expect: &[(&str, &str)]| {
         let mut spec = spec(&[container("a")]);
         spec["initContainers"] = inits.iter().map(|name| container(name)).collect();
@@ -241,7 +241,7 @@ fn what_never_ran_is_lost_with_its_pod_unless_its_turn_had_not_come() {
     check(&["i", "j"], "PullImage", &[("i", LOST), ("j", "PodInitializing"), ("a", "PodInitializing")]);
 }
 
-/// A pod with most of what a pod can have; what became of it after a minute, and after its deletion.
+/// Runs a pod that uses most features. Returns its state after a minute and after deletion, and the number of steps.
 fn whole_life(dies_after: Option<usize>, seed: Option<u64>) -> (Vec<String>, usize) {
     let mut spec = spec(&[container("a"), container("b")]);
     spec["restartPolicy"] = "OnFailure".into();
@@ -277,7 +277,7 @@ fn whole_life(dies_after: Option<usize>, seed: Option<u64>) -> (Vec<String>, usi
 }
 
 #[test]
-fn an_agent_that_dies_at_any_step_reaches_the_same_end() {
+fn kubelet_crash_at_any_step_converges() {
     let (expect, steps) = whole_life(None, None);
     assert_eq!(
         expect[..5],
@@ -285,12 +285,12 @@ fn an_agent_that_dies_at_any_step_reaches_the_same_end() {
     );
     assert_eq!(expect.last().unwrap(), "gone: true, \"Succeeded\"");
     for at in 1..=steps {
-        assert_eq!(whole_life(Some(at), None).0, expect, "the agent died after step {at}");
+        assert_eq!(whole_life(Some(at), None).0, expect, "the kubelet crashed after step {at}");
     }
 }
 
 #[test]
-fn lanes_in_any_order_and_an_agent_that_dies_reach_the_same_end() {
+fn random_step_order_with_crashes_converges() {
     let (expect, steps) = whole_life(None, None);
     for seed in 1..=80 {
         let dies_after = (seed % 3 != 0).then(|| usize::try_from(seed * 7).unwrap() % steps + 1);
@@ -299,7 +299,7 @@ fn lanes_in_any_order_and_an_agent_that_dies_reach_the_same_end() {
 }
 
 #[test]
-fn a_reboot_starts_what_ran_and_ends_what_must_not_run_again() {
+fn reboot_restarts_containers_according_to_policy() {
     let check = |policy: &str, phase: &str, expect: &str| {
         let mut spec = spec(&[container("a")]);
         spec["restartPolicy"] = policy.into();
@@ -321,7 +321,7 @@ fn a_reboot_starts_what_ran_and_ends_what_must_not_run_again() {
 }
 
 #[test]
-fn a_reboot_at_any_time_comes_back() {
+fn pod_recovers_from_reboot_at_any_time() {
     for second in 0..8 {
         for seed in 1..4 {
             let mut spec = spec(&[container("a"), container("b")]);
@@ -343,7 +343,7 @@ fn a_reboot_at_any_time_comes_back() {
 }
 
 #[test]
-fn a_deadline_ends_a_pod() {
+fn active_deadline_fails_pod() {
     let mut spec = spec(&[container("a")]);
     spec["activeDeadlineSeconds"] = 7.into();
     let mut world = World::new(spec, |_, _| Act::Serve);
@@ -358,9 +358,9 @@ fn a_deadline_ends_a_pod() {
     assert!(world.running().is_empty());
 }
 
-/// Another pod may have its devices as soon as that is told.
+/// Another pod may get the devices as soon as a terminal phase is reported.
 #[test]
-fn a_pod_has_not_ended_while_it_has_devices() {
+fn pod_is_not_terminal_while_it_holds_devices() {
     let mut one = spec(&[container("a")]);
     one["restartPolicy"] = "Never".into();
     one["resourceClaims"] = json!([{ "name": "gpu", "resourceClaimName": "c" }]);

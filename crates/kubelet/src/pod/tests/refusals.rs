@@ -1,10 +1,10 @@
-//! What goes wrong, and how it is told; probes.
+//! Tests of failures and how they are reported, and of probes and resizes.
 
 use super::*;
 use crate::{eviction::Eviction, history::Verdict};
 
 #[test]
-fn an_image_that_is_not_there_is_waited_for() {
+fn missing_image_backs_off() {
     let mut one = container("a");
     one["image"] = "gone:1".into();
     let mut world = World::new(spec(&[one]), |_, _| Act::Serve);
@@ -30,7 +30,7 @@ fn an_image_that_is_not_there_is_waited_for() {
 }
 
 #[test]
-fn what_cannot_be_started_says_why() {
+fn unstartable_container_reports_reason() {
     let check = |change: fn(&mut Value), expect: &str, message: &str, event: &str| {
         let mut one = container("a");
         change(&mut one);
@@ -79,7 +79,7 @@ fn what_cannot_be_started_says_why() {
 }
 
 #[test]
-fn why_a_container_waits_is_told_again_while_it_does() {
+fn waiting_reason_event_is_repeated() {
     let mut one = container("a");
     one["envFrom"] = json!([{"configMapRef": {"name": "cm"}}]);
     let mut world = World::new(spec(&[one]), |_, _| Act::Serve);
@@ -90,11 +90,11 @@ fn why_a_container_waits_is_told_again_while_it_does() {
     let told: Vec<&String> = world.events.iter().filter(|one| one.contains("Failed")).collect();
     let again = |at: i64| format!("{at} Failed spec.containers{{a}} Error: configmap \"cm\" not found");
     assert_eq!(told, [&again(0), &again(300), &again(600)]);
-    assert_eq!(world.writes, writes, "the status says the same");
+    assert_eq!(world.writes, writes, "the status is unchanged");
 }
 
 #[test]
-fn a_program_that_does_not_start_is_an_error() {
+fn missing_executable_is_a_start_error() {
     let mut world = World::new(spec(&[container("a")]), |_, _| Act::Unstartable);
     world.run_to(5);
     assert_eq!(state(&world, "a"), "CrashLoopBackOff 1 unready");
@@ -104,7 +104,7 @@ fn a_program_that_does_not_start_is_an_error() {
 }
 
 #[test]
-fn a_missing_volume_is_told_and_comes() {
+fn missing_volume_source_is_reported_and_retried() {
     let mut spec = spec(&[container("a")]);
     spec["volumes"] = json!([{"name": "v", "configMap": {"name": "cm"}}]);
     let mut world = World::new(spec, |_, _| Act::Serve);
@@ -122,7 +122,7 @@ fn a_missing_volume_is_told_and_comes() {
     let before = world.observed.volumes;
     world.config_map("cm", Some(json!({"k": "2"})));
     world.run_to(21);
-    assert_ne!(world.observed.volumes, before, "files follow the object");
+    assert_ne!(world.observed.volumes, before, "the files track the object");
 }
 
 #[test]
@@ -135,13 +135,14 @@ fn tokens_are_renewed_while_a_pod_runs() {
     assert_eq!(
         renewed.len(),
         5,
-        "made at 0, renewed at 800 and 1600, each with the set that has nothing to renew after: {renewed:?}"
+        "expected a token at 0 and renewals at 800 and 1600, each followed by a set with nothing to renew: \
+         {renewed:?}"
     );
     assert_eq!(world.observed.tokens["t/t"].issued_at, crate::text::later(world.start, crate::text::seconds(1_600)));
 }
 
 #[test]
-fn a_sandbox_that_cannot_be_made_is_tried_again() {
+fn failed_sandbox_is_retried() {
     let mut world = World::new(spec(&[container("a")]), |_, _| Act::Serve);
     world.broken.insert("RunSandbox");
     world.run_to(20);
@@ -154,7 +155,7 @@ fn a_sandbox_that_cannot_be_made_is_tried_again() {
 }
 
 #[test]
-fn a_refused_pod_fails_and_never_runs() {
+fn rejected_pod_fails_and_never_runs() {
     let mut world = World::new(spec(&[container("a")]), |_, _| Act::Serve);
     world.refused = Some(Verdict { reason: "NodeAffinity".into(), message: "Pod was rejected: no".into() });
     world.run_to(5);
@@ -164,7 +165,7 @@ fn a_refused_pod_fails_and_never_runs() {
 }
 
 #[test]
-fn an_evicted_pod_ends_soon_and_stays_failed() {
+fn evicted_pod_terminates_quickly_and_stays_failed() {
     let mut world = World::new(spec(&[container("a")]), |_, _| Act::Deaf);
     world.run_to(10);
     let message = "Usage of EmptyDir volume \"v\" exceeds the limit \"1Mi\". ";
@@ -178,15 +179,15 @@ fn an_evicted_pod_ends_soon_and_stays_failed() {
     let target = api::condition::of(&json!({ "status": status }), "DisruptionTarget").cloned().unwrap_or_default();
     assert_eq!((&target["reason"], &target["message"]), (&json!("TerminationByKubelet"), &json!(message)));
     assert_eq!(state(&world, "a"), "Error 0 unready");
-    assert!(world.observed.containers.is_empty(), "what they wrote goes, too");
+    assert!(world.observed.containers.is_empty(), "the writable layers are removed too");
     let told: Vec<&String> = world.events.iter().filter(|event| event.starts_with("10 ")).collect();
     assert_eq!(told, [&format!("10 Evicted  {message}"), "10 Killing spec.containers{a} Stopping container a"]);
-    let ended = world.steps.iter().find(|step| step.ends_with("RemoveVolumes")).expect("its volumes go");
+    let ended = world.steps.iter().find(|step| step.ends_with("RemoveVolumes")).expect("the volumes are removed");
     assert!(["12 RemoveVolumes", "11 RemoveVolumes"].contains(&ended.as_str()), "{ended}");
 }
 
 #[test]
-fn probes_make_ready_and_restart() {
+fn probes_set_readiness_and_restart_containers() {
     let mut one = container("a");
     one["readinessProbe"] = json!({"tcpSocket": {"port": 1}, "periodSeconds": 5, "initialDelaySeconds": 2});
     one["livenessProbe"] = json!({"tcpSocket": {"port": 1}, "periodSeconds": 10, "failureThreshold": 2});
@@ -207,7 +208,7 @@ fn probes_make_ready_and_restart() {
 }
 
 #[test]
-fn a_startup_probe_holds_back_the_others() {
+fn startup_probe_delays_other_probes() {
     let mut one = container("a");
     one["startupProbe"] = json!({"exec": {"command": ["x"]}, "periodSeconds": 3, "failureThreshold": 10});
     one["livenessProbe"] = json!({"tcpSocket": {"port": 1}, "failureThreshold": 1});
@@ -223,7 +224,7 @@ fn a_startup_probe_holds_back_the_others() {
 }
 
 #[test]
-fn a_resize_is_carried_out_while_containers_run() {
+fn resizes_running_containers() {
     let mut world = World::new(spec(&[container("a"), container("b")]), |_, _| Act::Serve);
     world.run_to(1);
     let cpu = json!({"requests": {"cpu": "1"}});
@@ -250,7 +251,7 @@ fn a_resize_is_carried_out_while_containers_run() {
 }
 
 #[test]
-fn a_resize_that_fails_says_so_and_goes_on_trying() {
+fn failed_resize_is_reported_and_retried() {
     let mut world = World::new(spec(&[container("a")]), |_, _| Act::Serve);
     world.run_to(1);
     world.broken.insert("ResizeContainer");
@@ -264,7 +265,7 @@ fn a_resize_that_fails_says_so_and_goes_on_trying() {
 }
 
 #[test]
-fn another_image_makes_another_container() {
+fn image_change_replaces_container() {
     let mut spec = spec(&[container("a")]);
     spec["restartPolicy"] = "Never".into();
     let mut world = World::new(spec, |_, _| Act::Serve);

@@ -1,17 +1,17 @@
-//! What the status tells in single cases.
+//! Tests of the pod status in specific cases.
 
 use super::*;
 use crate::observed::{ContainerState, Exit};
 
 #[test]
-fn gates_and_conditions_of_others_are_respected() {
+fn respects_readiness_gates_and_foreign_conditions() {
     let mut spec = spec(&[container("a")]);
     spec["readinessGates"] = json!([{"conditionType": "example.com/open"}]);
     let mut world = World::new(spec, |_, _| Act::Serve);
     world.run_to(1);
     let ready = |world: &World| {
         let all = world.status()["conditions"].as_array().cloned().unwrap_or_default();
-        let one = all.into_iter().find(|one| one["type"] == "Ready").expect("it is told");
+        let one = all.into_iter().find(|one| one["type"] == "Ready").expect("the condition is set");
         (one["status"].clone(), one["reason"].clone(), one["message"].clone(), one["observedGeneration"].clone())
     };
     let text = "corresponding condition of pod readiness gate \"example.com/open\" does not exist.";
@@ -34,7 +34,7 @@ fn gates_and_conditions_of_others_are_respected() {
 }
 
 #[test]
-fn ends_have_their_reasons() {
+fn reports_termination_reasons() {
     let check = |code: Option<i32>, oom_killed: bool, expect: (i32, &str)| {
         let mut spec = spec(&[container("a")]);
         spec["restartPolicy"] = "Never".into();
@@ -55,7 +55,7 @@ fn ends_have_their_reasons() {
 }
 
 #[test]
-fn a_container_that_vanished_is_not_forgotten() {
+fn reports_vanished_container() {
     let check = |policy: &str, phase: &str, expect: &str| {
         let mut spec = spec(&[container("a")]);
         spec["restartPolicy"] = policy.into();
@@ -70,7 +70,7 @@ fn a_container_that_vanished_is_not_forgotten() {
 }
 
 #[test]
-fn ephemeral_containers_run_once_and_decide_nothing() {
+fn ephemeral_containers_run_once_and_do_not_affect_phase() {
     let mut world =
         World::new(spec(&[container("a")]), |name, _| if name == "debug" { Act::End(1, 1) } else { Act::Serve });
     world.run_to(1);
@@ -82,7 +82,7 @@ fn ephemeral_containers_run_once_and_decide_nothing() {
 }
 
 #[test]
-fn an_ephemeral_container_joins_the_processes_of_one_that_is_there() {
+fn ephemeral_container_joins_target_pid_namespace() {
     let check = |target: &str, expect: &str| {
         let mut world = World::new(spec(&[container("a")]), |_, _| Act::Serve);
         world.run_to(1);
@@ -98,7 +98,7 @@ fn an_ephemeral_container_joins_the_processes_of_one_that_is_there() {
 }
 
 #[test]
-fn a_probe_may_have_a_grace_of_its_own() {
+fn probe_overrides_grace_period() {
     let mut one = container("a");
     one["livenessProbe"] = json!({"tcpSocket": {"port": 1}, "failureThreshold": 1, "terminationGracePeriodSeconds": 3});
     let mut world = World::new(spec(&[one]), |_, attempt| if attempt == 0 { Act::Deaf } else { Act::Serve });
@@ -110,7 +110,7 @@ fn a_probe_may_have_a_grace_of_its_own() {
 }
 
 #[test]
-fn a_pod_may_use_the_hosts_network() {
+fn supports_host_network() {
     let mut spec = spec(&[container("a")]);
     spec["hostNetwork"] = true.into();
     let mut world = World::new(spec, |_, _| Act::Serve);

@@ -1,4 +1,4 @@
-//! Variables that come from files in volumes.
+//! Tests of environment variables that come from files in volumes.
 
 use super::*;
 
@@ -12,7 +12,7 @@ fn reads(file: &str) -> Value {
 }
 
 #[test]
-fn a_file_is_read_for_each_start_and_waited_for() {
+fn env_file_is_awaited_and_read_for_each_start() {
     let script = |_: &str, attempt| if attempt == 0 { Act::End(100, 1) } else { Act::Serve };
     let mut world = World::new(reads("app.env"), script);
     world.run_to(20);

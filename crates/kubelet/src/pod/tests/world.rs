@@ -1,4 +1,4 @@
-//! A small world that plans act on: a clock, a runtime, an API that keeps the status. Main type: [`World`].
+//! A simulated node for the planner: a clock, a runtime, and an API that stores the status.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -15,26 +15,26 @@ use crate::{
     text::{later, seconds},
 };
 
-/// Most plans of one test: a world that does not settle is a bug.
+/// Maximum number of plans in one test. Failing to converge is a bug.
 const PLANS_MAX: usize = 5_000;
 
-/// What an attempt of a container does once started.
+/// How a container attempt behaves once started.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Act {
-    /// It runs until it is stopped, and then ends with 0.
+    /// Runs until stopped, then exits with 0.
     Serve,
-    /// It ends so many seconds after its start, with this code.
+    /// Exits after this many seconds, with this code.
     End(i64, i32),
-    /// It runs and does not listen to signals.
+    /// Runs and ignores the stop signal.
     Deaf,
-    /// Its program cannot be started.
+    /// Fails to start.
     Unstartable,
 }
 
-/// Decides what an attempt of a container does.
+/// Chooses the behaviour of a container attempt.
 pub(super) type Script = fn(&str, u32) -> Act;
 
-/// Decides what a probe answers, at a second since the beginning.
+/// Chooses a container's probe result at a given second of the test.
 pub(super) type Probes = fn(&str, i64) -> bool;
 
 mod runtime;
@@ -44,7 +44,7 @@ pub(super) struct World {
     pub(super) start: Timestamp,
     pub(super) object: Option<Value>,
     pub(super) observed: Observed,
-    /// As on disk.
+    /// The history as persisted on disk.
     pub(super) history: History,
     memory: History,
     results: Vec<StepResult>,
@@ -54,28 +54,28 @@ pub(super) struct World {
     pub(super) evicted: Option<Eviction>,
     pub(super) script: Script,
     pub(super) probes: Probes,
-    /// References that the registry has.
+    /// The images that the registry has.
     pub(super) registry: BTreeSet<String>,
-    /// Files in volumes that variables come from, by path.
+    /// Env files in volumes, by path.
     pub(super) files: BTreeMap<&'static str, &'static str>,
-    /// `second reason field_path message`, told in order.
+    /// Recorded Events in order, as `second reason field_path message`.
     pub(super) events: Vec<String>,
-    /// `second step`, done in order.
+    /// Executed steps in order, as `second step`.
     pub(super) steps: Vec<String>,
     /// Names of steps that fail.
     pub(super) broken: BTreeSet<&'static str>,
-    /// Statuses written.
+    /// Number of status writes.
     pub(super) writes: usize,
-    /// The agent dies after so many more steps, once.
+    /// The kubelet crashes once, after this many more steps.
     pub(super) dies_after: Option<usize>,
     planned: usize,
-    /// Lanes under way.
+    /// Step sequences in flight.
     flights: Vec<Flight>,
-    /// Steps of lanes under way come by lot; none: one lane after the other.
+    /// Seed for interleaving the sequences at random. `None` runs them one after another.
     pub(super) seed: Option<u64>,
 }
 
-/// A lane under way.
+/// A step sequence in flight.
 struct Flight {
     key: LaneKey,
     deadline: Option<Timestamp>,
@@ -132,7 +132,7 @@ impl World {
     }
 
     pub(super) fn status(&self) -> &Value {
-        &self.object.as_ref().expect("the pod is there")["status"]
+        &self.object.as_ref().expect("the pod exists")["status"]
     }
 
     pub(super) fn running(&self) -> BTreeSet<&str> {
@@ -140,15 +140,15 @@ impl World {
         self.observed.containers.iter().filter(runs).map(|one| one.name.as_str()).collect()
     }
 
-    /// kubectl delete.
+    /// Simulates `kubectl delete`.
     pub(super) fn delete(&mut self, grace: i64) {
         let at = api::meta::time(later(self.now, seconds(grace)));
-        let meta = &mut self.object.as_mut().expect("the pod is there")["metadata"];
+        let meta = &mut self.object.as_mut().expect("the pod exists")["metadata"];
         meta["deletionTimestamp"] = at.into();
         meta["deletionGracePeriodSeconds"] = grace.into();
     }
 
-    /// The machine goes down and comes up: nothing runs, and nobody saw the ends.
+    /// Simulates a reboot: all containers stop and their exits are not observed.
     pub(super) fn reboot(&mut self) {
         self.restart();
         let now = self.now;
@@ -167,7 +167,7 @@ impl World {
         }
     }
 
-    /// The agent dies and comes back.
+    /// Simulates a kubelet restart.
     pub(super) fn restart(&mut self) {
         self.memory = self.history.clone();
         self.results.clear();
@@ -176,7 +176,7 @@ impl World {
         self.observed.tokens.clear();
     }
 
-    /// Plans and acts until a second of the clock has nothing left to do; then goes on to what comes next, until `until`.
+    /// Plans and executes steps, advancing the clock whenever nothing is left to do, until second `until`.
     pub(super) fn run_to(&mut self, until: i64) {
         while self.object.is_some() {
             let plan = self.plan();
@@ -191,7 +191,7 @@ impl World {
                 continue;
             }
             if wrote {
-                // The written status is seen.
+                // Plan again with the written status.
                 continue;
             }
             let next = self.next(wake_at).unwrap_or(Timestamp::MAX);
@@ -208,10 +208,10 @@ impl World {
         self.planned += 1;
         assert!(
             self.planned < PLANS_MAX,
-            "it does not settle: {:#?}",
+            "the pod does not converge: {:#?}",
             &self.steps[self.steps.len().saturating_sub(20)..]
         );
-        let pod = Pod::read(self.object.as_ref().expect("the pod is there")).unwrap();
+        let pod = Pod::read(self.object.as_ref().expect("the pod exists")).unwrap();
         let results = std::mem::take(&mut self.results);
         let in_flight: BTreeSet<LaneKey> = self.flights.iter().map(|flight| flight.key.clone()).collect();
         let input = Input {
@@ -232,7 +232,7 @@ impl World {
         if plan.persist {
             let text = serde_json::to_string(&plan.history).unwrap();
             self.history = serde_json::from_str(&text).unwrap();
-            assert_eq!(self.history, plan.history, "a history survives the disk");
+            assert_eq!(self.history, plan.history, "the history survives serialization");
         }
         let second = self.second();
         for event in &plan.events {
@@ -240,12 +240,12 @@ impl World {
         }
         if let Some(status) = &plan.status {
             self.writes += 1;
-            self.object.as_mut().expect("the pod is there")["status"] = status.clone();
+            self.object.as_mut().expect("the pod exists")["status"] = status.clone();
         }
         plan
     }
 
-    /// Starts lanes as an actor does.
+    /// Starts step sequences as the pod worker does.
     fn fly(&mut self, lanes: Vec<Lane>) {
         for lane in lanes {
             let running = self.flights.iter().position(|flight| flight.key == lane.key);
@@ -267,7 +267,7 @@ impl World {
         }
     }
 
-    /// Does the next step of a lane: of the first, or by lot. The results are told when the lane ends.
+    /// Executes the next step of the first sequence, or of a random one. Results are delivered when the sequence ends.
     fn act(&mut self) {
         let at = self.lot(self.flights.len());
         let step = self.flights[at].steps.pop_front();
@@ -294,7 +294,7 @@ impl World {
         }
     }
 
-    /// A number below `count`; 0 where nothing is left to chance.
+    /// Returns a random number below `count`, or 0 without a seed.
     fn lot(&mut self, count: usize) -> usize {
         let Some(seed) = &mut self.seed else { return 0 };
         // xorshift
@@ -304,10 +304,10 @@ impl World {
         usize::try_from(*seed % count.max(1) as u64).unwrap_or_default()
     }
 
-    /// When something happens next.
+    /// Returns the time of the next wake-up or container exit.
     fn next(&self, wake: Option<Timestamp>) -> Option<Timestamp> {
         if let Some(wake) = wake {
-            assert!(wake > self.now, "it wakes in the past and has nothing to do");
+            assert!(wake > self.now, "the plan has no steps but a wake-up time in the past");
         }
         let ends = self.observed.containers.iter().filter_map(|one| self.end_of(one).map(|(at, _)| at));
         ends.chain(wake).min()
@@ -336,14 +336,14 @@ impl World {
         }
     }
 
-    /// A ConfigMap is made or changed.
+    /// Creates, updates or deletes a ConfigMap.
     pub(super) fn config_map(&mut self, name: &str, data: Option<Value>) {
         let found = data.map_or(Reference::Missing, |data| Reference::Found(json!({"data": data}).into()));
         self.references.config_maps.insert(name.to_owned(), found);
     }
 }
 
-/// Lanes are told apart.
+/// Returns the sequence key of a container.
 pub(super) fn container_key(name: &str) -> LaneKey {
     LaneKey::Container(name.to_owned())
 }

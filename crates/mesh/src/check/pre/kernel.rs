@@ -1,23 +1,23 @@
-//! Rows about the kernel, and what this process may do with it.
+//! Preflight checks of kernel features and of this process's privileges.
 
 use super::look::version;
 use super::{Host, Row};
 use crate::check::{Verdict, fail, ok, warn};
 
-/// Oldest kernel: what Debian 11 has.
+/// The oldest tested kernel, which is that of Debian 11.
 const KERNEL_OLDEST: (u64, u64) = (5, 10);
 
-/// inotify instances a user may have; programs in pods share them.
+/// Recommended minimum of inotify instances per user. All pods share them.
 const INOTIFY_WANTED: u64 = 256;
 
-/// Bytes of a packet between nodes that carries a pod's 1280, with what IPv6, UDP and QUIC put around it. With less, IPv6 between pods
-/// loses what is no TCP.
+/// The node MTU needed to carry a 1280-byte pod packet with IPv6, UDP and QUIC headers. Below it, non-TCP IPv6 traffic
+/// between pods is lost.
 const PACKET_WANTED: u32 = 1366;
 
-/// Bytes of the shortest packet that QUIC demands of every path, with IPv6 and UDP around it.
+/// The minimum MTU that QUIC requires of every path, including IPv6 and UDP headers.
 const PACKET_LEAST: u32 = 1248;
 
-/// In the order of their lines.
+/// The checks, in output order.
 pub(super) const ROWS: &[Row<Host>] = &[
     Row { name: "user", judge: user },
     Row { name: "kernel", judge: kernel },
@@ -35,15 +35,15 @@ pub(super) const ROWS: &[Row<Host>] = &[
 fn user(host: &Host) -> Option<Verdict> {
     match (host.root, host.runs_pods) {
         (true, _) => ok("root"),
-        (false, false) => ok("not root, which serving the API does not need"),
-        (false, true) => fail("not root", "sudo mesh ..., or --no-pods to serve the API only"),
+        (false, false) => ok("not root, which is fine with --no-pods"),
+        (false, true) => fail("not root", "run mesh with sudo, or pass --no-pods to serve only the API"),
     }
 }
 
 fn kernel(host: &Host) -> Option<Verdict> {
     match version(&host.kernel) {
         Some(found) if found >= KERNEL_OLDEST => ok(host.kernel.clone()),
-        _ => warn(host.kernel.clone(), "Mesh is tested from Linux 5.10 on: apt-get install -y linux-image-amd64"),
+        _ => warn(host.kernel.clone(), "Mesh is tested on Linux 5.10 and later: apt-get install -y linux-image-amd64"),
     }
 }
 
@@ -60,7 +60,8 @@ fn control_groups(host: &Host) -> Option<Verdict> {
         true => ok(figure),
         false => fail(
             figure,
-            "pods' limits need them: mount -t cgroup2 none /sys/fs/cgroup, or boot with cgroup_enable=memory swapaccount=1",
+            "pod resource limits need these cgroup controllers: mount -t cgroup2 none /sys/fs/cgroup, or boot \
+             with cgroup_enable=memory swapaccount=1",
         ),
     }
 }
@@ -70,8 +71,8 @@ fn filter(host: &Host) -> Option<Verdict> {
         _ if !host.runs_pods => None,
         Ok(()) => ok(host.program("nft").unwrap_or("nft")),
         Err(why) => {
-            let remedy = "Services need it: apt-get install -y nftables; modprobe nf_tables nft_chain_nat nft_numgen";
-            fail(why.clone(), if host.root { remedy } else { "look again as root" })
+            let remedy = "Services need nftables: apt-get install -y nftables; modprobe nf_tables nft_chain_nat nft_numgen";
+            fail(why.clone(), if host.root { remedy } else { "run this check again as root" })
         }
     }
 }
@@ -79,10 +80,10 @@ fn filter(host: &Host) -> Option<Verdict> {
 fn tun(host: &Host) -> Option<Verdict> {
     match &host.tun {
         _ if !host.runs_pods => None,
-        Ok(()) => ok("/dev/net/tun opens"),
+        Ok(()) => ok("/dev/net/tun is available"),
         Err(why) => fail(
             why.clone(),
-            "pods of different nodes need it: modprobe tun; in a container give it --device /dev/net/tun",
+            "pod traffic between nodes needs TUN: modprobe tun; in a container, add --device /dev/net/tun",
         ),
     }
 }
@@ -90,8 +91,8 @@ fn tun(host: &Host) -> Option<Verdict> {
 fn overlay(host: &Host) -> Option<Verdict> {
     match host.overlay {
         _ if !host.runs_pods => None,
-        true => ok("the kernel can put images together"),
-        false => fail("the kernel has no overlay file system", "images' layers need it: modprobe overlay"),
+        true => ok("overlayfs is available"),
+        false => fail("the kernel does not support overlayfs", "container images need overlayfs: modprobe overlay"),
     }
 }
 
@@ -100,41 +101,42 @@ fn capabilities(host: &Host) -> Option<Verdict> {
         return None;
     }
     match host.sys_resource {
-        true => ok("CAP_SYS_RESOURCE is there"),
+        true => ok("CAP_SYS_RESOURCE is available"),
         false => warn(
             "CAP_SYS_RESOURCE is missing",
-            "limits stay as they are, and pods cannot be spared when memory runs out: in Docker --cap-add SYS_RESOURCE",
+            "without it, mesh cannot raise resource limits or protect pods from the OOM killer; in Docker, \
+             add --cap-add SYS_RESOURCE",
         ),
     }
 }
 
 fn inotify(host: &Host) -> Option<Verdict> {
-    let figure = format!("{} instances a user", host.inotify);
+    let figure = format!("{} instances per user", host.inotify);
     match host.inotify >= INOTIFY_WANTED {
         _ if !host.runs_pods => None,
         true => ok(figure),
-        false => warn(figure, "programs in pods share them: sysctl -w fs.inotify.max_user_instances=8192"),
+        false => warn(figure, "all pods share this limit: sysctl -w fs.inotify.max_user_instances=8192"),
     }
 }
 
 fn forwarding(host: &Host) -> Option<Verdict> {
     match host.forward_drops {
         _ if !host.runs_pods || host.firewall.is_some() => None,
-        false => ok("packets between pods pass"),
+        false => ok("forwarded packets are allowed"),
         true => warn(
-            "packets that are passed on are dropped (policy of FORWARD, as dockerd sets it)",
-            "mesh lets its pods' pass through Docker's chain DOCKER-USER; with another firewall: nft insert rule ip filter FORWARD \
-             ip saddr 10.42.0.0/16 accept, and the same with daddr",
+            "the FORWARD chain drops packets by default (dockerd sets this policy)",
+            "with Docker, mesh allows pod traffic in the DOCKER-USER chain; with another firewall, run `nft \
+             insert rule ip filter FORWARD ip saddr 10.42.0.0/16 accept`, and again with daddr",
         ),
     }
 }
 
 fn mtu(host: &Host) -> Option<Verdict> {
     let Some((device, mtu)) = host.device.as_ref() else {
-        return warn("no default route", "name the address that the other nodes reach with --advertise IP");
+        return warn("no default route", "set the address that other nodes can reach with --advertise IP");
     };
-    let figure = format!("{device} takes packets of {mtu} bytes");
-    let remedy = format!("pods' packets need {PACKET_WANTED} bytes between nodes: ip link set {device} mtu 1500");
+    let figure = format!("{device} has an MTU of {mtu}");
+    let remedy = format!("pod traffic needs an MTU of at least {PACKET_WANTED} between nodes: ip link set {device} mtu 1500");
     match *mtu {
         PACKET_WANTED.. => ok(figure),
         _ if !host.runs_pods => ok(figure),

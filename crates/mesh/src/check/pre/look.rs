@@ -1,5 +1,5 @@
-//! Reads what a machine says of itself. Nothing is changed, but for ports that are taken for an instant and a file that is written
-//! and removed where the data directory is to be.
+//! Inspects the machine for the preflight checks. The only side effects are briefly binding the node's ports, and
+//! writing and removing a temporary file near the data directory.
 
 use std::fs;
 use std::net::{TcpListener, UdpSocket};
@@ -15,12 +15,13 @@ use crate::check::machine::{self, Machine};
 use crate::check::program::said;
 use crate::check::sync;
 
-/// What the data plane needs of the packet filter; `nft -c` has the kernel check it and take it back.
+/// A table that uses the nftables features the data plane needs. `nft -c` has the kernel validate it without applying
+/// it.
 const TABLE: &str = "table inet mesh-check { map m { type ipv4_addr . inet_service : verdict; }; chain c { type nat hook \
                      prerouting priority -100; numgen random mod 2 0 counter; }; }";
 
 impl Host {
-    /// Looks.
+    /// Inspects this machine.
     pub(super) fn look(config: &Config) -> Self {
         let number = |path| fs::read_to_string(path).ok().and_then(|text| text.trim().parse().ok());
         let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
@@ -52,7 +53,7 @@ impl Host {
         }
     }
 
-    /// What a program says of its version.
+    /// Returns the version line of a binary, if it is installed.
     pub(super) fn program(&self, name: &str) -> Option<&str> {
         self.programs.iter().find(|(program, _)| *program == name)?.1.as_deref()
     }
@@ -62,7 +63,7 @@ fn first_line(program: &str) -> Option<String> {
     said(program, &["--version"]).ok()?.lines().next().map(str::to_owned)
 }
 
-/// Which version of control groups has this controller, by the mounts.
+/// Returns the cgroup version that provides this controller, according to `/proc/mounts`.
 fn controller(mounts: &str, name: &str) -> Option<u8> {
     mounts.lines().find_map(|mount| {
         let words: Vec<&str> = mount.split(' ').collect();
@@ -81,13 +82,13 @@ fn opens(device: &Path) -> Result<(), String> {
     opened.map(drop).map_err(|error| format!("{}: {error}", device.display()))
 }
 
-/// Bit 24 of the effective capabilities, see capabilities(7).
+/// `CAP_SYS_RESOURCE` is bit 24 of the effective capabilities. See capabilities(7).
 fn has_sys_resource(status: &str) -> bool {
     let line = status.lines().find_map(|line| line.strip_prefix("CapEff:")).unwrap_or_default();
     u64::from_str_radix(line.trim(), 16).is_ok_and(|set| set >> 24 & 1 == 1)
 }
 
-/// Of the default route in `/proc/net/route`: its second column, the destination, is all zeros.
+/// Returns the interface and MTU of the default route, whose destination in `/proc/net/route` is all zeros.
 fn device(routes: &str) -> Option<(String, u32)> {
     let found = routes.lines().skip(1).find_map(|line| {
         let mut words = line.split_whitespace();
@@ -98,7 +99,7 @@ fn device(routes: &str) -> Option<(String, u32)> {
     Some((name.to_owned(), mtu.trim().parse().ok()?))
 }
 
-/// Each port with what stands in the way.
+/// Tries to bind each port and returns the error, if any.
 fn ports(config: &Config) -> Vec<(String, Option<String>)> {
     let words = |error: std::io::Error| error.to_string();
     let udp = |address| UdpSocket::bind(address).err().map(words);
@@ -112,7 +113,8 @@ fn ports(config: &Config) -> Vec<(String, Option<String>)> {
     ports
 }
 
-/// What the machine's time service says: systemd's word is the kernel's flag, which other services set too.
+/// Returns whether the clock is synchronized. `timedatectl` reports the kernel's flag, which other time services also
+/// set.
 fn clock_synced() -> Option<bool> {
     let systemd = said("timedatectl", &["show", "--property=NTPSynchronized", "--value"]).ok();
     let chrony = || said("chronyc", &["-n", "tracking"]).ok();
@@ -123,14 +125,14 @@ fn clock_synced() -> Option<bool> {
     }
 }
 
-/// By the time that the program's file carries: packages keep that of the release.
+/// Returns the binary's age from its modification time, which packages set to the release date.
 fn program_age() -> Option<i64> {
     let seconds = |time: SystemTime| time.duration_since(UNIX_EPOCH).ok()?.as_secs().try_into().ok();
     let made: i64 = seconds(fs::metadata(std::env::current_exe().ok()?).ok()?.modified().ok()?)?;
     Some(seconds(clock::system())? - made)
 }
 
-/// The first two numbers in a text: `1.6` of `containerd github.com/... 1.6.20~ds1`.
+/// Parses the first major and minor version in a text, such as `1.6` from `containerd github.com/... 1.6.20~ds1`.
 pub(super) fn version(text: &str) -> Option<(u64, u64)> {
     text.split([' ', 'v']).find_map(|word| {
         let mut numbers = word.split('.').map_while(|part| {
@@ -146,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_found_where_programs_put_them() {
+    fn parses_version_output() {
         for (text, expect) in [
             ("containerd github.com/containerd/containerd 1.6.20~ds1 1.6.20~ds1-1+deb12u3", Some((1, 6))),
             ("containerd containerd.io v2.0.1 88aa2f", Some((2, 0))),
@@ -159,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn capabilities_controllers_and_routes_are_read() {
+    fn parses_capabilities_controllers_and_routes() {
         assert!(has_sys_resource("CapEff:\t000001ffffffffff\n") && !has_sys_resource("CapEff:\t000001fffeffffff\n"));
         assert!(!has_sys_resource(""));
         let mounts = "cgroup /sys/fs/cgroup/memory cgroup rw,nosuid,memory 0 0\nx /y ext4 rw,cpu 0 0\n";

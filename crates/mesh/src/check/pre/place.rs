@@ -1,19 +1,20 @@
-//! Rows about the place: ports, clock, disk, memory, open files.
+//! Preflight checks of ports, clock, disk, memory and open files.
 
 use super::{Host, Row};
 use crate::check::{State, Verdict, bytes, fail, here, ok, sync, warn};
 use crate::text::age;
 
-/// Bytes that a node should find free: with pods, for some images; without, for the log and two snapshots.
+/// Recommended free disk space in bytes: with pods, enough for some images; without, enough for the Raft log and two
+/// snapshots.
 const DISK_WANTED: (u64, u64) = (4 << 30, 512 << 20);
 
-/// Seconds that a program may seem to be made in the future: clocks of machines that build differ.
+/// How far in the future the binary's build time may be, in seconds. Build machines' clocks differ.
 const CLOCK_LEEWAY: i64 = 600;
 
-/// Files a node may need: sockets of 110 pods' probes and logs, watches, the log's segments.
+/// Recommended limit on open files. Covers the probes and logs of 110 pods, watches and Raft log segments.
 const FILES_WANTED: u64 = 16_384;
 
-/// In the order of their lines.
+/// The checks, in output order.
 pub(super) const ROWS: &[Row<Host>] = &[
     Row { name: "ports", judge: ports },
     Row { name: "clock", judge: clock },
@@ -32,37 +33,38 @@ fn ports(host: &Host) -> Option<Verdict> {
     }
     fail(
         taken.join("; "),
-        "a node may run here already (`mesh status`); `ss -lntup` tells who listens; --listen, --api-listen and --pods-listen name others",
+        "a node may already be running here (see `mesh status`); find the listener with `ss -lntup`, or \
+         choose other ports with --listen, --api-listen and --pods-listen",
     )
 }
 
 fn clock(host: &Host) -> Option<Verdict> {
-    let remedy = "tokens and certificates are judged by the clock: apt-get install -y chrony";
+    let remedy = "tokens and certificates depend on the clock: apt-get install -y chrony";
     if host.program_age < -CLOCK_LEEWAY {
-        let figure = format!("it is {} before this program was made", age(-host.program_age));
-        return fail(figure, "set it (`date -s`), and keep it right: apt-get install -y chrony");
+        let figure = format!("the clock is {} earlier than this binary's build time", age(-host.program_age));
+        return fail(figure, "set the clock with `date -s`, and keep it synchronized: apt-get install -y chrony");
     }
     match host.clock_synced {
-        Some(true) => ok("kept right by a time service"),
-        Some(false) => warn("kept right by nothing", remedy),
-        None => warn("neither timedatectl nor chronyc tells whether it is kept right", remedy),
+        Some(true) => ok("synchronized"),
+        Some(false) => warn("not synchronized", remedy),
+        None => warn("cannot determine from timedatectl or chronyc whether the clock is synchronized", remedy),
     }
 }
 
 fn latency(host: &Host) -> Option<Verdict> {
     match &host.syncs {
-        Err(why) if !host.root => fail(why.clone(), "run mesh as root, or name a folder of your own with --data-dir"),
+        Err(why) if !host.root => fail(why.clone(), "run mesh as root, or set --data-dir to a directory that you can write to"),
         syncs => sync::judge(syncs),
     }
 }
 
-/// A small disk may be empty and full soon.
+/// Also requires an absolute amount of free space, because a small empty disk fills quickly.
 fn space(host: &Host) -> Option<Verdict> {
     let (verdict, least) = (here::space(&host.machine)?, if host.runs_pods { DISK_WANTED.0 } else { DISK_WANTED.1 });
     match verdict.state {
         State::Ok if host.machine.disk_free < least => warn(
             verdict.figure,
-            format!("a node wants {} at least: name a folder on a larger disk with --data-dir", bytes(least)),
+            format!("a node needs at least {}: set --data-dir to a directory on a larger disk", bytes(least)),
         ),
         _ => Some(verdict),
     }
@@ -71,10 +73,10 @@ fn space(host: &Host) -> Option<Verdict> {
 fn files(host: &Host) -> Option<Verdict> {
     let limit = host.machine.files_limit;
     match limit >= FILES_WANTED {
-        true => ok(format!("{limit} may be open")),
+        true => ok(format!("the limit is {limit}")),
         false => warn(
-            format!("{limit} may be open"),
-            format!("ulimit -n {FILES_WANTED}, or LimitNOFILE in mesh.service: pods and watches take them"),
+            format!("the limit is {limit}"),
+            format!("pods and watches need more: run `ulimit -n {FILES_WANTED}`, or set LimitNOFILE in mesh.service"),
         ),
     }
 }

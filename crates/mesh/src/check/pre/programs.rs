@@ -1,13 +1,13 @@
-//! Rows about the programs that run containers.
+//! Preflight checks of containerd and runc.
 
 use super::look::version;
 use super::{Host, Row};
 use crate::check::{Verdict, fail, ok};
 
-/// Oldest containerd whose services Mesh uses.
+/// The oldest supported containerd version.
 const CONTAINERD_OLDEST: (u64, u64) = (1, 6);
 
-/// In the order of their lines.
+/// The checks, in output order.
 pub(super) const ROWS: &[Row<Host>] =
     &[Row { name: "containerd", judge: containerd }, Row { name: "runc", judge: runc }];
 
@@ -18,15 +18,15 @@ fn containerd(host: &Host) -> Option<Verdict> {
     let program = host.program("containerd");
     match (program, program.and_then(version), &host.containerd) {
         (Some(text), Some(found), _) if found < CONTAINERD_OLDEST => {
-            fail(text, "take containerd 1.6 or newer: apt-get install -y containerd")
+            fail(text, "install containerd 1.6 or newer: apt-get install -y containerd")
         }
-        // Its program may be in another place, or in another container.
-        (program, _, Ok(())) => ok(program.unwrap_or("its socket answers")),
+        // The binary may be outside `PATH`, or in another container.
+        (program, _, Ok(())) => ok(program.unwrap_or("its socket accepts connections")),
         (None, _, Err(why)) => {
             fail(format!("not installed; {why}"), "apt-get install -y containerd, or start mesh with --no-pods")
         }
         (Some(_), _, Err(why)) => {
-            fail(why.clone(), "systemctl enable --now containerd, or name its socket with --containerd-socket")
+            fail(why.clone(), "systemctl enable --now containerd, or set its socket with --containerd-socket")
         }
     }
 }
@@ -37,7 +37,7 @@ fn runc(host: &Host) -> Option<Verdict> {
         Some(text) => ok(text),
         None => fail(
             "not installed",
-            "apt-get install -y runc (crun refuses machines with both versions of control groups)",
+            "apt-get install -y runc (crun does not support hybrid cgroup v1 and v2 setups)",
         ),
     }
 }

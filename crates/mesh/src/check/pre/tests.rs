@@ -1,9 +1,9 @@
-//! What each row says of a machine that has everything but one thing.
+//! Tests each preflight check on a host that has exactly one defect.
 
 use super::*;
 use crate::check::State;
 
-/// A machine that has everything.
+/// Returns a host that passes every check.
 fn well() -> Host {
     Host {
         runs_pods: true,
@@ -40,7 +40,7 @@ fn well() -> Host {
     }
 }
 
-/// The rows that are not well after this change, and what their remedies say.
+/// Asserts which checks warn or fail after `change`, and a part of each suggested fix.
 fn check(change: impl FnOnce(&mut Host), expect: &[(&str, State, &str)]) {
     let mut host = well();
     change(&mut host);
@@ -57,7 +57,7 @@ fn without(host: &mut Host, program: &str) {
 }
 
 #[test]
-fn each_lack_is_found_by_its_row_and_the_remedy_names_what_helps() {
+fn detects_each_defect_and_suggests_a_fix() {
     use State::{Fail, Warn};
     let refused = || Err("refused".to_owned());
     check(|_| (), &[]);
@@ -85,14 +85,14 @@ fn each_lack_is_found_by_its_row_and_the_remedy_names_what_helps() {
     let small = |host: &mut Host| (host.machine.disk_free, host.machine.disk_total) = (1 << 30, 1 << 30);
     check(small, &[("disk space", Warn, "--data-dir")]);
     let others = |host: &mut Host| (host.root, host.runs_pods, host.syncs) = (false, false, refused().map(|()| vec![]));
-    check(others, &[("disk latency", Fail, "a folder of your own")]);
+    check(others, &[("disk latency", Fail, "a directory that you can write to")]);
     check(|host| host.machine.disk_free = 1 << 30, &[("disk space", Fail, "mesh image remove")]);
-    check(|host| host.machine.memory_free = 1 << 30, &[("memory", Warn, "end or move")]);
+    check(|host| host.machine.memory_free = 1 << 30, &[("memory", Warn, "stop or move")]);
     check(|host| host.machine.files_limit = 1024, &[("open files", Warn, "ulimit -n")]);
 }
 
 #[test]
-fn containerd_elsewhere_will_do_and_one_that_is_not_there_is_to_be_installed() {
+fn accepts_containerd_outside_path_and_reports_missing_one() {
     check(|host| without(host, "containerd"), &[]);
     let gone = |host: &mut Host| {
         without(host, "containerd");
@@ -102,7 +102,7 @@ fn containerd_elsewhere_will_do_and_one_that_is_not_there_is_to_be_installed() {
 }
 
 #[test]
-fn a_node_without_pods_needs_neither_root_nor_containers() {
+fn node_without_pods_needs_neither_root_nor_runtime() {
     let bare = |host: &mut Host| {
         host.runs_pods = false;
         host.root = false;
@@ -117,7 +117,7 @@ fn a_node_without_pods_needs_neither_root_nor_containers() {
 }
 
 #[test]
-fn this_machine_is_looked_at() {
+fn inspects_this_machine() {
     let found = before(&Config { data_dir: "/none/such".into(), ..Config::default() });
     assert!(found.len() >= 15, "{found:?}");
     for finding in found {

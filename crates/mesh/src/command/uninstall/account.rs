@@ -1,4 +1,4 @@
-//! What `mesh uninstall` did: told to people as it happens, to programs in the end. Main type: [`Account`].
+//! Reports what `mesh uninstall` did: line by line as text, or at the end as JSON.
 
 use anyhow::Result;
 use serde::Serialize;
@@ -6,14 +6,14 @@ use serde::Serialize;
 use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::Output;
 
-/// One kind of trace that is gone.
+/// One kind of resource that was removed.
 #[derive(Debug, Serialize)]
 struct Removed {
     what: String,
     figure: String,
 }
 
-/// What was done, and what is to be known of it.
+/// What was removed, and notes for the user.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Account {
     removed: Vec<Removed>,
@@ -23,12 +23,11 @@ pub(super) struct Account {
 }
 
 impl Account {
-    /// An empty one.
     pub(super) fn new(output: Output) -> Self {
         Self { for_programs: output == Output::Json, ..Self::default() }
     }
 
-    /// Something is gone.
+    /// Records that a resource was removed.
     pub(super) fn removed(&mut self, what: &str, figure: String) {
         if !self.for_programs {
             println!("removed {what}: {figure}");
@@ -36,7 +35,7 @@ impl Account {
         self.removed.push(Removed { what: what.to_owned(), figure });
     }
 
-    /// Something to know.
+    /// Records a note for the user.
     pub(super) fn note(&mut self, words: String) {
         if !self.for_programs {
             println!("{words}");
@@ -44,7 +43,7 @@ impl Account {
         self.notes.push(words);
     }
 
-    /// All was told.
+    /// Prints the JSON document, if JSON was requested.
     pub(super) fn end(&self) -> Result<()> {
         if self.for_programs { Output::Json.tell(&with_both_names(self, fields::UNINSTALL)?, "") } else { Ok(()) }
     }

@@ -1,4 +1,5 @@
-//! What starts a node at boot, and the program itself. Only the node in the usual data directory has units.
+//! Removes the node's systemd units and explains how to remove the binary. Only a node in the default data directory
+//! has units.
 
 use std::fs;
 use std::path::Path;
@@ -8,23 +9,23 @@ use anyhow::{Context, Result, ensure};
 
 use super::account::Account;
 
-/// The data directory that the units name.
+/// The data directory that the units use.
 const DATA_DIR: &str = "/var/lib/mesh";
 
-/// Units that people copy by hand, as the manual says; packages have theirs elsewhere.
+/// The units. A manual installation copies them to `/etc/systemd/system`; packages install theirs elsewhere.
 const UNITS: [&str; 2] = ["mesh.service", "mesh-dataplane.service"];
 const FOLDER: &str = "/etc/systemd/system";
 
-/// Programs that a package brought, and how it goes.
+/// The path of the binary when it was installed from a package.
 const PACKAGED: &str = "/usr/bin/mesh";
 
-/// Where a package that is being purged keeps the program (packaging/package/keeping.sh).
+/// Where a package keeps the binary while it is being purged. See `packaging/package/keeping.sh`.
 const PURGING: &str = "/var/lib/mesh-nodes";
 
-/// Where Debian's packages are listed.
+/// dpkg's file list for the package. It exists only if the Debian package is installed.
 const DPKG: &str = "/var/lib/dpkg/info/mesh.list";
 
-/// Has systemd stop the node, and start it no more.
+/// Stops and disables the units.
 pub(super) fn stop_units(data_dir: &Path, account: &mut Account) -> Result<()> {
     for unit in known_units(data_dir) {
         let ended = Command::new("systemctl").args(["disable", "--quiet", "--now", unit]).status();
@@ -34,7 +35,7 @@ pub(super) fn stop_units(data_dir: &Path, account: &mut Account) -> Result<()> {
     Ok(())
 }
 
-/// Removes units that were copied by hand.
+/// Removes the units of a manual installation.
 pub(super) fn remove_units(data_dir: &Path, account: &mut Account) -> Result<()> {
     stop_units(data_dir, account)?;
     let mut removed = false;
@@ -51,10 +52,10 @@ pub(super) fn remove_units(data_dir: &Path, account: &mut Account) -> Result<()>
     Ok(())
 }
 
-/// Units that start at boot, or run.
+/// Returns the units that are enabled or active.
 fn known_units(data_dir: &Path) -> Vec<&'static str> {
     let is = |unit: &str, question: &str| {
-        // It complains of units that are not there.
+        // systemctl prints an error for units that do not exist.
         let asked = Command::new("systemctl").args([question, "--quiet", unit]).stderr(Stdio::null()).status();
         asked.is_ok_and(|status| status.success())
     };
@@ -66,7 +67,8 @@ fn has_systemd() -> bool {
     Path::new("/run/systemd/system").is_dir()
 }
 
-/// The program runs: it cannot say that it is gone. Nothing where a package is being purged, which removes all else.
+/// Describes what is left to remove by hand, including this binary. Returns `None` during a package purge, which
+/// removes the rest.
 pub(super) fn what_stays() -> Option<String> {
     let program = std::env::current_exe().unwrap_or_default();
     if program.starts_with(PURGING) {
@@ -81,5 +83,5 @@ pub(super) fn what_stays() -> Option<String> {
         (true, false) => "rpm -e mesh".to_owned(),
         (false, _) => format!("rm {}", program.display()),
     };
-    Some(format!("done; still here: {settings}the program ({how})"))
+    Some(format!("done; not removed: {settings}the mesh binary ({how})"))
 }

@@ -1,4 +1,4 @@
-//! What a node leaves on its machine, kind by kind. Main type: [`Traces`]. What is gone already is as good.
+//! Removes each kind of resource that a node creates on its machine. Resources that are already gone are skipped.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -21,73 +21,75 @@ use crate::dev::{groups, mounts};
 use crate::places::{Places, stop_forwarding};
 use crate::telemetry::chain;
 
-/// Where systemd makes room for notes of what data directories were.
+/// The directory that systemd creates for notes about former data directories.
 const NOTES: &str = "/var/lib/mesh-nodes";
 
-/// Folder of the containers' part in the state directory.
+/// The subdirectory of the state directory for containers.
 const CONTAINERS: &str = "containers";
 
-/// Folders that node and kubelet make for others to look into, below that of `podLogs`.
+/// The directories below `podLogs` that the kubelet creates for log collectors.
 const COLLECTED: [&str; 2] = ["containers", "pods"];
 
-/// Where the data directory has its containers' logs, or links to them.
+/// The subdirectory of the data directory that holds container logs, or links to them.
 const LOGS: &str = "logs/pods";
 
-/// Sockets where plugins and monitors find a kubelet, below the folder above the device plugins'.
+/// The kubelet's plugin and monitoring sockets, relative to the kubelet directory (the parent of `devicePlugins`).
 const SOCKETS: [&str; 2] = ["device-plugins/kubelet.sock", "pod-resources/kubelet.sock"];
 
-/// Where drivers mount volumes, and folders that are made for them, within the same.
+/// Where CSI drivers mount volumes, relative to the kubelet directory.
 const VOLUMES: [&str; 2] = ["pods", "plugins/kubernetes.io/csi"];
 const FOLDERS: [&str; 3] = ["pods", "plugins", "plugins_registry"];
 
-/// One of these is in each data directory that a node has used.
+/// Every data directory that a node has used contains at least one of these.
 const OF_DATA: [&str; 2] = ["identity", MEMBERSHIP];
 
-/// What a node makes in its state directory: these, and what the data plane's name begins.
+/// What a node creates in its state directory, besides the files whose names start with `dataplane.`.
 const OF_STATE: [&str; 4] = ["netns", CONTAINERS, ADDRESSES, net_pod::dataplane::handover::SOCKET];
 const OF_DATAPLANE: &str = "dataplane.";
 
-/// As the cluster told it last.
+/// Reads the node's pod CIDRs from the persisted membership feed.
 fn pod_ranges(data_dir: &Path, name: &str) -> Option<Vec<IpNet>> {
     let feed: Feed = serde_json::from_slice(&fs::read(data_dir.join(FEED)).ok()?).ok()?;
     Some(feed.members.into_iter().find(|member| member.name == name)?.pod_ranges.clone())
 }
 
-/// What was known of a node before anything of it was removed.
+/// The locations of a node's resources, read before anything is removed.
 pub(super) struct Traces {
     data_dir: PathBuf,
     places: Places,
-    /// What its data plane was told last.
+    /// The node information that the data plane last received.
     node: Option<NodeFacts>,
-    /// Addresses of its pods.
+    /// The node's pod CIDRs.
     ranges: Vec<IpNet>,
 }
 
 impl Traces {
-    /// Looks, while its data directory is there.
+    /// Reads the locations. Must be called while the data directory still exists.
     pub(super) fn look(data_dir: &Path, places: Places) -> Self {
         let ranges = pod_ranges(data_dir, &places.name).unwrap_or_default();
         Self { node: memory::node(data_dir), ranges, data_dir: data_dir.to_owned(), places }
     }
 
-    /// What a reboot ends. A node without pods has nothing there, and what is there is another's.
+    /// Returns the state directory. A node without pods does not use it, so its contents then belong to another node.
     pub(super) fn state_dir(&self) -> Option<&Path> {
         self.places.containerd.as_ref().map(|_| self.places.state_dir.as_path())
     }
 
-    /// Whether there is any.
+    /// Returns whether there is anything to remove.
     pub(super) fn any(&self) -> bool {
         let filled = |folder: &Path| fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some());
         filled(&self.data_dir) || self.state_dir().is_some_and(filled)
     }
 
-    /// Refuses folders that are no node's: they would be emptied, and another node's containers removed. The usual ones are ours.
+    /// Rejects directories that do not belong to a node, because they would be emptied and another node's containers
+    /// removed. The default directories are always accepted.
     pub(super) fn check(&self) -> Result<()> {
         let (usual, data, state) = (Config::default(), &self.data_dir, &self.places.state_dir);
         let is_data = OF_DATA.iter().any(|name| data.join(name).exists());
         ensure!(
             *data == usual.data_dir || is_data,
-            "no node's data is in {}, and nothing was removed: give its folder as --data-dir",
+            "{} is not a node's data directory, so nothing was removed: set --data-dir to the correct \
+             directory",
             data.display()
         );
         ensure!(
@@ -95,13 +97,14 @@ impl Traces {
                 || *state == usual.state_dir
                 || !state.exists()
                 || entries(state).iter().any(|entry| is_state(entry)),
-            "no node's state is in {}, and nothing was removed: give its folder as --state-dir",
+            "{} is not a node's state directory, so nothing was removed: set --state-dir to the correct \
+             directory",
             state.display()
         );
         Ok(())
     }
 
-    /// Removes them all, and says what it removed. Returns what is left, in words.
+    /// Removes all resources and reports each. Returns a message for each kind that could not be removed.
     pub(super) async fn remove(&self, account: &mut Account) -> Vec<String> {
         let mut failed = Vec::new();
         let mut note = |what: &str, removed: Result<Option<String>>| match removed {
@@ -141,10 +144,10 @@ impl Traces {
         }
         remains::remove(self.node.clone(), self.ranges.clone(), &self.places.state_dir).await?;
         let forwarding = match stop_forwarding(&self.places)? {
-            true => "; packets are not passed on any more, as before",
+            true => "; IP forwarding is disabled again",
             false => "",
         };
-        Ok(Some(format!("links, routes, addresses, tables of nftables{forwarding}")))
+        Ok(Some(format!("links, routes, addresses, nftables tables{forwarding}")))
     }
 
     fn groups(&self) -> Result<Option<String>> {
@@ -156,7 +159,7 @@ impl Traces {
     }
 
     fn mounts(&self) -> Result<Option<String>> {
-        // The data directory may be a disk of its own, which is not ours to unmount.
+        // The data directory may itself be a mount point, which must stay mounted.
         let mut found = mounts::below(&self.data_dir)?;
         found.retain(|path| *path != self.data_dir);
         if let Some(folder) = self.state_dir() {
@@ -167,17 +170,19 @@ impl Traces {
         Ok((!found.is_empty()).then(|| found.len().to_string()))
     }
 
-    /// What drivers mounted for pods. The kubelet's folder itself may be somebody's disk.
+    /// Returns the mounts that drivers made for pods. Excludes the kubelet directory itself, which may be a mounted
+    /// disk.
     fn volumes(&self) -> Result<Vec<PathBuf>> {
         let Some(folder) = self.places.device_plugins.parent() else { return Ok(Vec::new()) };
         let ours = |path: &Path| VOLUMES.iter().any(|part| path.starts_with(folder.join(part)));
         let below = mounts::below(folder)?.into_iter().filter(|path| ours(path));
-        // Another kubelet may use the folder, too.
+        // Another kubelet may be using the same directory.
         let is_free = std::os::unix::net::UnixStream::connect(folder.join(SOCKETS[0])).is_err();
         Ok(below.filter(|_| is_free).collect())
     }
 
-    /// Logs lie where they are collected, and the data directory has links to those that are ours.
+    /// Removes this node's container logs. They live under `podLogs`, and the data directory links to the ones that
+    /// belong to this node.
     fn logs(&self) -> Result<Option<String>> {
         let [containers, pods] = COLLECTED.map(|name| self.places.pod_logs.join(name));
         let mut removed = 0;
@@ -188,19 +193,19 @@ impl Traces {
                 removed += usize::from(remove_tree(&folder)?.is_some());
             }
         }
-        // Links to what is gone by now.
+        // Remove the links that now dangle.
         for link in entries(&containers).into_iter().filter(|link| link.is_symlink() && !link.exists()) {
             fs::remove_file(&link).with_context(|| link.display().to_string())?;
         }
         [containers, pods].iter().for_each(|folder| remove_if_empty(folder));
-        Ok((removed > 0).then(|| format!("{removed} folders in {}", self.places.pod_logs.display())))
+        Ok((removed > 0).then(|| format!("{removed} directories in {}", self.places.pod_logs.display())))
     }
 
     fn sockets(&self) -> Result<Option<String>> {
         let Some(folder) = self.places.device_plugins.parent() else { return Ok(None) };
         let mut removed = Vec::new();
         for socket in SOCKETS.map(|name| folder.join(name)) {
-            // Another kubelet's is answered.
+            // A socket that accepts connections belongs to another kubelet.
             if socket.exists() && std::os::unix::net::UnixStream::connect(&socket).is_err() {
                 fs::remove_file(&socket).with_context(|| socket.display().to_string())?;
                 removed.push(socket.display().to_string());
@@ -212,11 +217,11 @@ impl Traces {
         Ok((!removed.is_empty()).then(|| removed.join(", ")))
     }
 
-    /// The usual folder is ours. Another one may have been there before, and hold what is not.
+    /// Removes the default state directory completely. From any other directory, removes only the node's own files.
     fn state(&self) -> Result<Option<String>> {
         let Some(folder) = self.state_dir() else { return Ok(None) };
         if *folder == Config::default().state_dir {
-            // Gone after the next start of the machine, too.
+            // A reboot would remove this file anyway, so ignore errors.
             let _ = fs::remove_file(LOGIND);
             return remove_tree(folder);
         }
@@ -231,7 +236,7 @@ impl Traces {
             (true, _) => None,
             (false, true) => Some(folder.display().to_string()),
             (false, false) => {
-                Some(format!("mesh's part of {}, which stays with {}", folder.display(), names.join(", ")))
+                Some(format!("mesh's files in {} (kept the directory, which also contains {})", folder.display(), names.join(", ")))
             }
         })
     }
@@ -242,7 +247,7 @@ impl Traces {
             return Ok(None);
         }
         Home::open(&self.data_dir)?.clear().map_err(|error| anyhow!(error))?;
-        // A mount point stays, empty.
+        // If the directory is a mount point, it stays behind, empty.
         remove_if_empty(&self.data_dir);
         remove_if_empty(Path::new(NOTES));
         Ok(Some(self.data_dir.display().to_string()))
@@ -253,7 +258,7 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
     fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
 }
 
-/// Whether a node made this in its state directory.
+/// Returns whether a node created this entry of its state directory.
 fn is_state(entry: &Path) -> bool {
     let name = entry.file_name().unwrap_or_default().to_string_lossy();
     name.starts_with(OF_DATAPLANE) || OF_STATE.contains(&&*name)
@@ -267,7 +272,7 @@ fn remove_tree(folder: &Path) -> Result<Option<String>> {
     }
 }
 
-/// Others may use it, too: then it stays.
+/// Removes a directory unless something else still has files in it.
 fn remove_if_empty(folder: &Path) {
     let _ = fs::remove_dir(folder);
 }
@@ -277,26 +282,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_folders_of_nodes_are_emptied() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn rejects_directories_that_do_not_belong_to_a_node() {
+        let folder = tempfile::tempdir().expect("a directory");
         let [data, state] = ["data", "state"].map(|name| folder.path().join(name));
         let check = || Traces::look(&data, Places { state_dir: state.clone(), ..Places::default() }).check();
         let refuses =
             |folder: &Path| check().is_err_and(|error| error.to_string().contains(&*folder.to_string_lossy()));
-        assert!(refuses(&data), "a folder that is not there");
+        assert!(refuses(&data), "a missing directory");
         fs::create_dir_all(data.join("photos")).expect("made");
         assert!(refuses(&data));
         fs::create_dir(data.join("identity")).expect("made");
-        check().expect("a node's");
+        check().expect("a node's directory");
         fs::create_dir_all(state.join("letters")).expect("made");
         assert!(refuses(&state));
         fs::write(state.join("dataplane.lock"), "").expect("made");
-        check().expect("a node's");
+        check().expect("a node's directory");
     }
 
     #[test]
-    fn what_others_have_in_the_state_directory_stays() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn keeps_foreign_files_in_state_directory() {
+        let folder = tempfile::tempdir().expect("a directory");
         let state = folder.path().join("state");
         for name in ["netns", "containers/a", "letters"] {
             fs::create_dir_all(state.join(name)).expect("made");
@@ -304,7 +309,7 @@ mod tests {
         fs::write(state.join("dataplane.lock"), "").expect("made");
         let traces = Traces::look(folder.path(), Places { state_dir: state.clone(), ..Places::default() });
         let told = traces.state().expect("removed").expect("something");
-        assert!(told.ends_with("which stays with letters"), "{told}");
+        assert!(told.ends_with("which also contains letters)"), "{told}");
         assert_eq!(entries(&state), [state.join("letters")]);
         fs::remove_dir(state.join("letters")).expect("removed");
         fs::create_dir(state.join("netns")).expect("made");

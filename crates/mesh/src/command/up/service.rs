@@ -1,4 +1,6 @@
-//! `--service`: systemd runs the node, now and at boot. Its flags become the unit's; how it is to join lies in a file until it has.
+//! `--service`: runs the node as a systemd service, now and at boot.
+//!
+//! The command's flags are written to the unit's environment file. Join parameters are passed in a temporary file.
 
 use std::fs::{self, OpenOptions};
 use std::net::SocketAddr;
@@ -17,37 +19,38 @@ use crate::text::Output;
 
 use super::welcome::{Came, Welcome};
 
-/// The unit.
+/// The systemd unit.
 const UNIT: &str = "mesh.service";
 
-/// Where the unit's node finds how it is to join; only root reads it, and it goes with a reboot.
+/// The file that passes the join parameters to the service. Only root can read it, and a reboot removes it.
 const INVITATION: &str = "/run/mesh-join.json";
 
-/// How long the node may take to be up: a busy cluster lets joiners wait for a minute.
+/// How long the node may take to start. A busy cluster can keep a joining node waiting for a minute.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// How long the token is good that a founder is told: a day, as ever.
+/// The lifetime of the join token printed for a new cluster: the default of one day.
 const TOKEN_SECONDS: i64 = 86_400;
 
-/// Where the unit finds the node's flags.
+/// The unit's environment file.
 const SETTINGS: &str = "/etc/default/mesh";
 
-/// The variable of the unit.
+/// The variable in that file that holds the node's flags.
 const FLAGS: &str = "NODE_FLAGS=";
 
-/// Sees that there is a unit, and tells it the flags; before anything is started.
+/// Checks that the unit exists and writes the flags for it. Runs before anything is started.
 fn prepare(args: &NodeArgs) -> Result<()> {
     let usual = Config::default().data_dir;
     let elsewhere = args.data_dir.as_ref().is_some_and(|folder| *folder != usual);
-    ensure!(!elsewhere, "--service: the unit's node is in {}: leave --data-dir away", usual.display());
+    ensure!(!elsewhere, "--service always uses the data directory {}: omit --data-dir", usual.display());
     let known = Command::new("systemctl").args(["cat", "mesh.service"]).output();
     ensure!(
         known.is_ok_and(|known| known.status.success()),
-        "--service: systemd knows no mesh.service, which the packages bring (docs/install.md)"
+        "--service needs mesh.service, which is not installed; the packages provide it (see \
+         docs/install/packages.md)"
     );
     let flags = flags(args);
     if let Some(value) = flags.iter().find(|flag| flag.contains(char::is_whitespace)) {
-        bail!("--service: systemd would take {value:?} apart: give it without blanks");
+        bail!("--service does not support values with whitespace, because systemd would split {value:?}");
     }
     if flags.is_empty() {
         return Ok(());
@@ -56,7 +59,7 @@ fn prepare(args: &NodeArgs) -> Result<()> {
     write(Path::new(SETTINGS), &with_flags(&old, &flags.join(" ")))
 }
 
-/// How the unit's node is to become a member.
+/// The join parameters for the service.
 #[derive(Debug, Serialize, Deserialize)]
 struct Invitation {
     addresses: Vec<SocketAddr>,
@@ -64,7 +67,7 @@ struct Invitation {
     replace: bool,
 }
 
-/// Starts the unit and waits until its node is up; tells what `mesh up` and `mesh join` tell.
+/// Starts the unit, waits for the node, and prints the same message as `mesh up` or `mesh join`.
 pub(super) fn run(entrance: &Entrance, output: Output, args: &NodeArgs) -> Result<()> {
     prepare(args)?;
     let data_dir = Config::default().data_dir;
@@ -80,7 +83,7 @@ pub(super) fn run(entrance: &Entrance, output: Output, args: &NodeArgs) -> Resul
         serde_json::to_writer(file, &invitation)?;
     }
     systemctl(&["enable", "--quiet", "--now", UNIT])?;
-    eprintln!("{UNIT} starts; what it does: journalctl -fu mesh");
+    eprintln!("starting {UNIT}; follow its log with: journalctl -fu mesh");
     let wait = Request::Status { wait_seconds: Some(PATIENCE.as_secs()) };
     let up = runtime.block_on(client::ask_within::<Status>(&data_dir, &wait, PATIENCE));
     let _ = fs::remove_file(INVITATION);
@@ -88,7 +91,7 @@ pub(super) fn run(entrance: &Entrance, output: Output, args: &NodeArgs) -> Resul
         Ok(status) => status,
         Err(error) => {
             systemctl(&["disable", "--quiet", "--now", UNIT])?;
-            return Err(error.context("the node did not start, and is stopped again: journalctl -u mesh tells why"));
+            return Err(error.context("the node failed to start, so the service was stopped and disabled (see journalctl -u mesh)"));
         }
     };
     let (came, join) = match entrance {
@@ -101,17 +104,17 @@ pub(super) fn run(entrance: &Entrance, output: Output, args: &NodeArgs) -> Resul
         Entrance::Join { .. } if was_member => (Came::Member, None),
         Entrance::Join { .. } => (Came::Joined, None),
     };
-    let end = "It runs in the background, and at boot. How it is: mesh status";
+    let end = "The node runs in the background and starts at boot. Check it with `mesh status`.";
     let pods = status.dataplane.is_some();
     Welcome { name: status.name, came, join, pods, home: String::new(), end }.tell(output)
 }
 
-/// Whether systemd runs the node already; then this changes its flags at most.
+/// Returns whether the service is already running, in which case only its flags can change.
 fn is_active() -> bool {
     Command::new("systemctl").args(["is-active", "--quiet", UNIT]).status().is_ok_and(|status| status.success())
 }
 
-/// How this node is to start: as somebody said who had systemd start it, or as ever.
+/// Returns how to start: by joining, if `mesh join --service` left join parameters, and otherwise as `mesh up`.
 pub(super) fn entrance(config: &Config) -> Result<Entrance> {
     if config.data_dir != Config::default().data_dir || !Path::new(INVITATION).exists() {
         return Ok(Entrance::Up);
@@ -123,7 +126,7 @@ pub(super) fn entrance(config: &Config) -> Result<Entrance> {
 
 fn systemctl(arguments: &[&str]) -> Result<()> {
     let ended = Command::new("systemctl").args(arguments).status().context("cannot run systemctl")?;
-    ensure!(ended.success(), "systemctl {} failed: journalctl -u mesh", arguments.join(" "));
+    ensure!(ended.success(), "systemctl {} failed: see journalctl -u mesh", arguments.join(" "));
     Ok(())
 }
 
@@ -131,13 +134,13 @@ fn write(path: &Path, text: &str) -> Result<()> {
     fs::write(path, text).with_context(|| path.display().to_string())
 }
 
-/// The file with these flags in the place of former ones.
+/// Returns the environment file with the flags replaced.
 fn with_flags(old: &str, flags: &str) -> String {
     let others: String = old.lines().filter(|line| !line.starts_with(FLAGS)).map(|line| format!("{line}\n")).collect();
     format!("{others}{FLAGS}\"{flags}\"\n")
 }
 
-/// The command line again.
+/// Converts the arguments back into command-line flags.
 fn flags(args: &NodeArgs) -> Vec<String> {
     let path = |path: &Option<std::path::PathBuf>| path.as_ref().map(|path| path.display().to_string());
     let text = |value: Option<&dyn ToString>| value.map(ToString::to_string);
@@ -172,7 +175,7 @@ mod tests {
     use crate::cli::{Cli, Command};
 
     #[test]
-    fn the_unit_gets_the_flags_that_were_given() {
+    fn passes_given_flags_to_unit() {
         let line = "--config /etc/m.yaml --name n1 --listen 0.0.0.0:1 --zone a --advertise 10.0.0.1 --advertise fd00::1 --no-pods";
         let Command::Up { node, .. } = Cli::parse_from(format!("mesh up {line}").split(' ')).command else { panic!() };
         assert_eq!(flags(&node).join(" "), line);
@@ -180,9 +183,9 @@ mod tests {
     }
 
     #[test]
-    fn no_flag_is_forgotten() {
+    fn every_node_flag_is_passed_to_unit() {
         let known = NodeArgs::augment_args(clap::Command::new("x"));
-        // The data directory is the unit's own.
-        assert_eq!(known.get_arguments().count(), 17, "a new flag of a node belongs into `flags`, too");
+        // `--data-dir` is not passed, because the unit always uses the default.
+        assert_eq!(known.get_arguments().count(), 17, "add the new node flag to `flags` as well");
     }
 }

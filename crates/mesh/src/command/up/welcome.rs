@@ -1,4 +1,4 @@
-//! What is told once a node is up: what the next machine runs, and how kubectl gets in. Main type: [`Welcome`].
+//! The message printed once a node has started: how to add nodes and how to set up kubectl.
 
 use std::io::IsTerminal;
 
@@ -12,36 +12,36 @@ use crate::command::token::invitation;
 use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::Output;
 
-/// How a node came to be part of its cluster.
+/// How the node became a member of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Came {
-    /// It founded it just now.
+    /// It created the cluster.
     Founded,
-    /// It joined just now.
+    /// It joined the cluster.
     Joined,
-    /// It was asked to join the cluster that it is in.
+    /// It was asked to join a cluster that it is already a member of.
     Member,
-    /// It goes on where it was.
+    /// It restarted as an existing member.
     Resumed,
 }
 
-/// Where and how a node runs.
+/// The startup message.
 #[derive(Debug, Serialize)]
 pub(super) struct Welcome {
-    /// The node.
+    /// The node's name.
     pub(super) name: String,
-    /// How it got here.
+    /// How the node became a member.
     pub(super) came: Came,
-    /// What the next machine runs; of a founder, unless more people read this than may add machines.
+    /// The `mesh join` command for a new cluster. Omitted if the output goes to the journal.
     #[serde(serialize_with = "parts")]
     pub(super) join: Option<String>,
-    /// Whether it runs pods.
+    /// Whether the node runs pods.
     pub(super) pods: bool,
-    /// How commands find it, where it is in no usual place.
+    /// The `--data-dir` flag that other commands need, or empty for the default directory.
     #[serde(skip)]
     pub(super) home: String,
-    /// How to get the terminal back, or to look after the node.
+    /// A closing hint on how to run or check the node in the background.
     #[serde(skip)]
     pub(super) end: &'static str,
 }
@@ -51,7 +51,7 @@ fn parts<S: serde::Serializer>(line: &Option<String>, to: S) -> Result<S::Ok, S:
 }
 
 impl Welcome {
-    /// Of a node in the foreground.
+    /// Builds the message for a node that runs in the foreground.
     pub(super) fn of(node: &Node) -> Self {
         let context = node.context();
         let address = context.config.addresses().first().map(ToString::to_string).unwrap_or_default();
@@ -74,16 +74,18 @@ impl Welcome {
             end: match (std::io::stdout().is_terminal(), pods) {
                 (false, _) => "",
                 (true, true) => {
-                    "It runs until ^C; its pods run on then. In the background, and at boot: ^C, then `mesh up --service`."
+                    "Press Ctrl-C to stop the node; its pods keep running. To run it in the background and at \
+                     boot, stop it and run `mesh up --service`."
                 }
                 (true, false) => {
-                    "It runs until ^C. In the background, and at boot: ^C, then `mesh up --service --no-pods`."
+                    "Press Ctrl-C to stop the node. To run it in the background and at boot, stop it and run \
+                     `mesh up --service --no-pods`."
                 }
             },
         }
     }
 
-    /// Prints it.
+    /// Prints the message.
     pub(super) fn tell(&self, output: Output) -> Result<()> {
         output.tell(&with_both_names(self, fields::UP)?, self.words())
     }
@@ -92,18 +94,20 @@ impl Welcome {
         let Self { name, home, .. } = self;
         let mut words = match self.came {
             Came::Founded => {
-                let line = self.join.as_deref().unwrap_or("what `mesh token create` prints here");
+                let line = self.join.as_deref().unwrap_or("(the command that `mesh token create` prints on this node)");
                 format!(
-                    "Node {name} founded a cluster. On each further machine run:\n\n  {line}\n\n\
-                     For kubectl:\n\n  mesh kubeconfig{home} > kubeconfig && export KUBECONFIG=$PWD/kubeconfig"
+                    "Node {name} created a cluster. To add a node, run this on another machine:\n\n  \
+                     {line}\n\nTo set up kubectl:\n\n  mesh kubeconfig{home} > kubeconfig && export \
+                     KUBECONFIG=$PWD/kubeconfig"
                 )
             }
             Came::Joined => format!("Node {name} joined the cluster."),
-            Came::Member => format!("Node {name} is a member of this cluster already; nothing changed."),
-            Came::Resumed => format!("Node {name} goes on in its cluster."),
+            Came::Member => format!("Node {name} is already a member of this cluster; nothing changed."),
+            Came::Resumed => format!("Node {name} restarted as a member of its cluster."),
         };
         if !self.pods {
-            words += "\n\nIt runs no pods (--no-pods): `kubectl get nodes` lists nodes that do, `mesh status` all.";
+            words += "\n\nThis node runs no pods (--no-pods), so it appears in `mesh status` but not in `kubectl get \
+             nodes`.";
         }
         if !self.end.is_empty() {
             words = format!("{words}\n\n{}", self.end);
@@ -117,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_founder_tells_people_and_programs_what_comes_next() {
+    fn new_cluster_prints_next_steps_as_text_and_json() {
         let welcome = Welcome {
             name: "n1".into(),
             came: Came::Founded,
@@ -134,6 +138,6 @@ mod tests {
         assert_eq!((&told["came"], &told["join"]["token"]), (&"founded".into(), &"T".into()));
         assert_eq!(told["join"]["addresses"][0], "10.0.0.1:7443");
         let journal = Welcome { join: None, ..welcome };
-        assert!(journal.words().contains("what `mesh token create` prints here"));
+        assert!(journal.words().contains("the command that `mesh token create` prints"));
     }
 }

@@ -1,4 +1,4 @@
-//! Gateways with addresses of their own.
+//! Tests Gateways with dedicated addresses.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ fn given(ip: &str) -> Value {
     json!({ "status": { "loadBalancer": { "ingress": [{ "ip": ip }] } } })
 }
 
-/// Beside the Gateway that shares the nodes' addresses, `a` and `b`; the route of each leads to its own port of a Service.
+/// Builds a shared Gateway and the dedicated Gateways `a` and `b`. Each has a route to a different port of one Service.
 fn three() -> Objects {
     let mut objects = world(json!([listener("one", json!({}))])).with("gatewayclasses", "", "own", class());
     for (name, ip) in [("a", "198.51.100.1"), ("b", "198.51.100.2")] {
@@ -38,7 +38,7 @@ fn rule(table: &Table, address: &str, path: &str) -> Option<Arc<crate::Rule>> {
 }
 
 #[test]
-fn each_address_serves_the_routes_of_its_gateway_and_challenges() {
+fn each_address_serves_its_gateway_routes_and_challenges() {
     let judged = judge(&three());
     let answers = crate::acme::answers("t", BTreeSet::from(["a.test".to_owned()]));
     let table = Table::new(judged.sources.values().chain(&answers).map(|source| ("", source)));
@@ -57,7 +57,7 @@ fn each_address_serves_the_routes_of_its_gateway_and_challenges() {
 }
 
 #[test]
-fn a_host_of_another_listener_than_the_one_named_is_misdirected() {
+fn host_of_another_listener_is_misdirected() {
     let judged = judge(&three());
     let table = Table::new(judged.sources.values().map(|source| ("", source)));
     let own = table.at("198.51.100.1".parse().ok(), 80).expect("its table");
@@ -85,7 +85,7 @@ fn routes_follow_their_gateway_when_its_class_changes() {
 }
 
 #[test]
-fn a_gateway_is_programmed_once_it_has_the_addresses_it_asks_for() {
+fn gateway_is_programmed_once_it_has_requested_addresses() {
     let refused = || json!({ "status": { "conditions": [{ "status": "False", "message": "none is free" }] } });
     let ip = |ip: &str| json!([{ "type": "IPAddress", "value": ip }]);
     for (asked, service, accepted, programmed) in [
@@ -106,7 +106,7 @@ fn a_gateway_is_programmed_once_it_has_the_addresses_it_asks_for() {
 }
 
 #[test]
-fn any_gateway_has_a_name_for_its_service() {
+fn service_name_is_valid_for_any_gateway() {
     let name = |name: &str| service::name(&json!({ "metadata": { "name": name, "uid": "0123abcd-ffff" } })).name;
     assert_eq!(name("1.a"), "gateway-1-a-0123abcd");
     assert_eq!(name(&"a".repeat(253)).len(), 63);

@@ -1,4 +1,4 @@
-//! Routes that cannot be served, and namespaces that compete for hosts through Gateways.
+//! Tests routes that cannot be served, and namespaces that compete for hosts through Gateways.
 
 use super::*;
 use crate::claims::Sharing;

@@ -1,7 +1,8 @@
-//! Shims and low-level runtimes that are installed on this machine. Main type: [`Installed`].
+//! Discovers the shims and OCI runtimes that are installed on this machine.
 //!
-//! A handler `NAME` is `containerd-shim-NAME-vN`, as containerd itself finds the shims of `io.containerd.NAME.vN`: gVisor's `runsc`, Kata's `kata` and
-//! `kata-qemu`, those of WebAssembly. Low-level runtimes without a shim are called as runc is; those that we know have a row.
+//! The handler `NAME` maps to `containerd-shim-NAME-vN`, which is how containerd resolves `io.containerd.NAME.vN`. This
+//! covers gVisor's `runsc`, Kata's `kata` and `kata-qemu`, and the WebAssembly shims. Known runc-compatible runtimes
+//! without a shim are listed in a table.
 
 use std::{collections::BTreeMap, fs, path::PathBuf, time::SystemTime};
 
@@ -9,29 +10,29 @@ use parking_lot::Mutex;
 
 use super::Program;
 
-/// Low-level runtimes by handler, as RuntimeClasses that people bring along name them.
+/// Runc-compatible OCI runtimes, by the handler name that RuntimeClasses commonly use.
 const AS_RUNC: [(&str, &str); 4] =
     [("crun", "crun"), ("krun", "krun"), ("nvidia", "nvidia-container-runtime"), ("youki", "youki")];
 
-/// Where shims are found besides our own search path: containerd's may be longer.
+/// Directories searched in addition to `PATH`, because containerd's `PATH` may be longer.
 const USUAL: [&str; 4] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin"];
 
-/// The shim of runc, which needs no handler.
+/// The runc shim, which needs no handler.
 const RUNC: &str = "runc";
 
-/// See the file's head.
+/// A cache of the installed runtime handlers.
 #[derive(Debug)]
 pub(in super::super) struct Installed {
     folders: Vec<PathBuf>,
-    /// What was found, and when anything had last been installed or removed.
+    /// The latest modification time of the directories, and the handlers found then.
     found: Mutex<(Option<SystemTime>, Programs)>,
 }
 
-/// By handler.
+/// Handlers by name.
 type Programs = BTreeMap<String, Program>;
 
 impl Installed {
-    /// What is in the search path of this process, which is containerd's as a rule.
+    /// Searches this process's `PATH`, which usually matches containerd's.
     pub(in super::super) fn here() -> Self {
         let mut folders: Vec<PathBuf> = std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect();
         for usual in USUAL.map(PathBuf::from) {
@@ -46,21 +47,21 @@ impl Installed {
         Self { folders, found: Mutex::default() }
     }
 
-    /// The program of a handler.
+    /// Returns an installed handler.
     pub(super) fn find(&self, handler: &str) -> Option<Program> {
         self.all().remove(handler)
     }
 
-    /// What to install for a handler.
+    /// Returns what to install for a handler.
     pub(super) fn wanted(handler: &str) -> String {
         let known = AS_RUNC.iter().find(|(name, _)| *name == handler);
         known.map_or_else(
-            || format!("its shim (containerd-shim-{handler}-v2, say)"),
+            || format!("its shim (for example containerd-shim-{handler}-v2)"),
             |(_, program)| (*program).to_owned(),
         )
     }
 
-    /// All programs. Folders are read only after something in them has changed.
+    /// Returns all installed handlers. The directories are rescanned only after they change.
     pub(super) fn all(&self) -> Programs {
         let changed = self.folders.iter().filter_map(|folder| fs::metadata(folder).ok()?.modified().ok()).max();
         let mut found = self.found.lock();
@@ -76,13 +77,13 @@ impl Installed {
         let known = known.map(|(name, program)| ((*name).to_owned(), Program::called_as_runc(Some(program))));
         let files = self.folders.iter().filter_map(|folder| fs::read_dir(folder).ok()).flatten().flatten();
         let mut shims: Vec<_> = files.filter_map(|file| Some(file.file_name().to_str()?.to_owned())).collect();
-        // The highest version of each is the last, and counts.
+        // After sorting, the highest version of each shim comes last and wins.
         shims.sort();
         known.chain(shims.iter().filter_map(|file| shim(file))).collect()
     }
 }
 
-/// A handler, by the name of its shim.
+/// Derives a handler from a shim's file name.
 fn shim(file: &str) -> Option<(String, Program)> {
     let (name, version) = file.strip_prefix("containerd-shim-")?.rsplit_once("-v")?;
     let good = version.parse::<u8>().is_ok() && !["", RUNC].contains(&name);

@@ -1,4 +1,4 @@
-//! Stored samples of each version, and garbage.
+//! Tests decoding of stored samples of each version, and of invalid input.
 
 use super::*;
 
@@ -32,7 +32,7 @@ fn peer() -> PeerFacts {
 }
 
 #[test]
-fn the_first_version_of_each_order_is_read_for_ever() {
+fn decodes_v1_commands() {
     let of = |kind| Order::Object { object: ObjectRef { kind, namespace: "a".into(), name: "b".into() }, json: None };
     let object = ObjectRef { kind: ObjectKind::EndpointSlice, namespace: "a".into(), name: "b".into() };
     for (order, sample) in [
@@ -62,7 +62,7 @@ fn the_first_version_of_each_order_is_read_for_ever() {
 }
 
 #[test]
-fn the_first_version_of_each_report_is_read_for_ever() {
+fn decodes_v1_reports() {
     let status = Status {
         pid: 1,
         uptime_seconds: 2,
@@ -87,7 +87,7 @@ fn the_first_version_of_each_report_is_read_for_ever() {
 }
 
 #[test]
-fn garbage_is_told_from_orders() {
+fn rejects_garbage() {
     for bytes in [&b""[..], b"\x01", b"\x00\x09", b"\x00\x03\x00", b"\x00\x04\x01\xfc\xff\xff\xff\xff"] {
         assert!(Order::decode(bytes).is_err(), "{bytes:?}");
         assert!(Report::decode(bytes).is_err(), "{bytes:?}");

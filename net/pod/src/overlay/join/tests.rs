@@ -1,4 +1,4 @@
-//! Packets that were cut become one again, and nothing else does.
+//! Tests that segments of one packet are coalesced again and that unrelated packets are not.
 
 use super::*;
 use crate::overlay::{
@@ -7,7 +7,7 @@ use crate::overlay::{
     testing::{datagram, tcp},
 };
 
-/// Packets one after the other in a buffer.
+/// Concatenates packets into a buffer.
 fn lay(packets: &[Vec<u8>], is_partial: bool) -> (Vec<u8>, Vec<Piece>) {
     let (mut buffer, mut pieces) = (Vec::new(), Vec::new());
     for packet in packets {
@@ -17,7 +17,7 @@ fn lay(packets: &[Vec<u8>], is_partial: bool) -> (Vec<u8>, Vec<Piece>) {
     (buffer, pieces)
 }
 
-/// What the kernel would be given for the first of these.
+/// Returns the bytes that would be written to the kernel for the first coalesced packet.
 fn written(buffer: &[u8], pieces: &[Piece], joined: &Joined) -> Vec<u8> {
     let head = usize::from(joined.offload.head);
     let rest = pieces[1..joined.count].iter().flat_map(|piece| piece.of(buffer)[head..].to_vec());
@@ -25,11 +25,11 @@ fn written(buffer: &[u8], pieces: &[Piece], joined: &Joined) -> Vec<u8> {
 }
 
 #[test]
-fn what_was_cut_is_joined_again() {
+fn coalesces_segments_back_into_one_packet() {
     for v6 in [false, true] {
         for is_partial in [false, true] {
             let whole = tcp(v6, 0x18, 4000);
-            let cut = || Segments::of(&Offload::default(), &whole, 1400).expect("it can be cut");
+            let cut = || Segments::of(&Offload::default(), &whole, 1400).expect("can be segmented");
             let mut packets: Vec<Vec<u8>> = cut().complete().collect();
             if is_partial {
                 let segments = cut();
@@ -39,8 +39,8 @@ fn what_was_cut_is_joined_again() {
             let joined = join(&mut buffer, &pieces, false);
             assert_eq!(joined.count, packets.len());
             let told = written(&buffer, &pieces, &joined);
-            let (offload, packet) = Offload::split(&told).expect("as the kernel reads it");
-            let again = Segments::of(&offload, packet, 1400).expect("it can be cut");
+            let (offload, packet) = Offload::split(&told).expect("valid virtio header");
+            let again = Segments::of(&offload, packet, 1400).expect("can be segmented");
             assert_eq!(again.complete().collect::<Vec<_>>(), cut().complete().collect::<Vec<_>>());
             assert_eq!(told.len(), LENGTH + whole.len());
         }
@@ -48,9 +48,9 @@ fn what_was_cut_is_joined_again() {
 }
 
 #[test]
-fn only_what_belongs_together_is_joined() {
+fn coalesces_only_consecutive_packets_of_a_flow() {
     let whole = tcp(false, 0x10, 4000);
-    let packets: Vec<_> = Segments::of(&Offload::default(), &whole, 1400).expect("it can be cut").complete().collect();
+    let packets: Vec<_> = Segments::of(&Offload::default(), &whole, 1400).expect("can be segmented").complete().collect();
     let count = |change: &dyn Fn(&mut Vec<Vec<u8>>)| {
         let mut packets = packets.clone();
         change(&mut packets);
@@ -62,8 +62,8 @@ fn only_what_belongs_together_is_joined() {
     };
     assert_eq!(count(&|_| {}), 3);
     assert_eq!(count(&|packets| packets.swap(0, 1)), 1, "out of order");
-    assert_eq!(count(&|packets| packets[1][1999 - 1000] ^= 1), 1, "damaged before it came to a tunnel");
-    assert_eq!(count(&|packets| packets[0][1999 - 1000] ^= 1), 1, "the first one, too");
+    assert_eq!(count(&|packets| packets[1][1999 - 1000] ^= 1), 1, "corrupted before entering the tunnel");
+    assert_eq!(count(&|packets| packets[0][1999 - 1000] ^= 1), 1, "first packet corrupted");
     assert_eq!(count(&|packets| packets[2][23] ^= 1), 2, "another port");
     assert_eq!(count(&|packets| packets.insert(1, datagram(false, 10))), 1, "another protocol");
     assert_eq!(count(&|packets| packets.truncate(1)), 1);
@@ -71,7 +71,7 @@ fn only_what_belongs_together_is_joined() {
 }
 
 #[test]
-fn datagrams_are_joined_where_the_kernel_takes_them() {
+fn coalesces_udp_only_if_supported() {
     let packets = vec![datagram(true, 1000), datagram(true, 1000), datagram(true, 900), datagram(true, 900)];
     let (mut buffer, pieces) = lay(&packets, false);
     assert_eq!(join(&mut buffer, &pieces, false).count, 1);

@@ -1,4 +1,4 @@
-//! What is read to the places of its segments, and put together again. A file stands for the device.
+//! Tests scattered reads and their reassembly, with a file in place of the device.
 
 use std::io::{Seek, Write};
 
@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Reads one packet of these bytes while such a layout is expected.
+/// Reads `bytes` as one packet while `layout` is expected.
 fn read(bytes: &[u8], layout: Layout) -> (Outbox, Vec<u8>, Option<Layout>) {
     let mut file = tempfile::tempfile().expect("a file");
     file.write_all(bytes).and_then(|()| file.rewind()).expect("it can be written");
@@ -21,12 +21,12 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn what_was_laid_out_is_put_together_again(
+    fn gather_restores_scattered_packet(
         head in 28_usize..120,
         step in 1_100_usize..9_000,
         length in 0..=offload::LENGTH + PACKET_MAX,
     ) {
-        let layout = Layout::of(head, step).expect("there is room");
+        let layout = Layout::of(head, step).expect("the layout fits");
         let bytes: Vec<u8> = (0..length).map(|place| (place % 251) as u8).collect();
         let (outbox, mut read, laid) = read(&bytes, layout);
         prop_assert_eq!(laid.is_some(), length > layout.start());
@@ -40,7 +40,7 @@ proptest! {
 }
 
 #[test]
-fn batches_are_what_the_kernel_takes() {
+fn batches_respect_kernel_limits() {
     for (length, count, last, expect) in [
         (1442, 48, 1442, vec![45, 3]),
         (1442, 45, 700, vec![45]),

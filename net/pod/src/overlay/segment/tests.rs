@@ -1,4 +1,4 @@
-//! What the device hands over, cut and told apart.
+//! Tests segmentation of packets from the TUN device.
 
 use super::*;
 use crate::overlay::{
@@ -7,7 +7,7 @@ use crate::overlay::{
     testing::{datagram, tcp},
 };
 
-/// The sum over a packet with a right checksum folds to zero.
+/// Returns whether a packet's checksums are valid.
 fn is_sealed(packet: &[u8], protocol: u8, start: usize) -> bool {
     let header = packet[0] >> 4 == 6 || fold(sum(&packet[..start])) == 0;
     header && fold(pseudo(packet, protocol, packet.len() - start) + sum(&packet[start..])) == 0
@@ -17,7 +17,7 @@ fn start(v6: bool) -> usize {
     if v6 { V6_HEADER } else { V4_HEADER }
 }
 
-/// As the kernel hands over a packet that stands for many.
+/// Returns the virtio header of a GSO packet.
 fn many(kind: Kind, step: usize, v6: bool) -> Offload {
     let start = start(v6) as u16;
     let place = if kind == Kind::Udp { 6 } else { 16 };
@@ -25,21 +25,21 @@ fn many(kind: Kind, step: usize, v6: bool) -> Offload {
 }
 
 #[test]
-fn tcp_is_cut_into_segments_that_say_the_same() {
+fn segments_tcp_packets() {
     for v6 in [false, true] {
         let (start, packet) = (start(v6), tcp(v6, 0x99, 2500));
         let step = 1000 - start - 20;
         let kind = if v6 { Kind::TcpV6 } else { Kind::TcpV4 };
-        // A packet that is too long, a super-packet that fits, and one whose segments are too long.
+        // An oversized packet, a GSO packet whose segments fit, and one whose segments are too large.
         for (offload, limit, is_shortened) in
             [(Offload::default(), 1000, true), (many(kind, step, v6), 1400, false), (many(kind, 2000, v6), 1000, true)]
         {
-            let segments = Segments::of(&offload, &packet, limit).expect("it can be cut");
+            let segments = Segments::of(&offload, &packet, limit).expect("can be segmented");
             assert_eq!((segments.is_shortened, segments.is_partial, segments.count()), (is_shortened, true, 3));
             let segments: Vec<_> = segments.complete().collect();
             assert!(segments.iter().all(|one| one.len() <= 1000 && is_sealed(one, TCP, start)));
             let flags: Vec<u8> = segments.iter().map(|one| one[start + 13]).collect();
-            assert_eq!(flags, [0x90, 0x10, 0x19], "CWR at first, PSH and FIN at last");
+            assert_eq!(flags, [0x90, 0x10, 0x19], "CWR on the first segment, PSH and FIN on the last");
             let sequence = |one: &Vec<u8>| u32::from_be_bytes(one[start + 4..start + 8].try_into().unwrap());
             let step = step as u32;
             assert_eq!(segments.iter().map(sequence).collect::<Vec<_>>(), [u32::MAX - 99, step - 100, 2 * step - 100]);
@@ -51,7 +51,7 @@ fn tcp_is_cut_into_segments_that_say_the_same() {
 }
 
 #[test]
-fn datagrams_are_told_apart_and_never_cut() {
+fn splits_udp_batches_but_never_datagrams() {
     for v6 in [false, true] {
         let (start, packet) = (start(v6), datagram(v6, 2500));
         let segments = Segments::of(&many(Kind::Udp, 1000, v6), &packet, 1400).expect("they fit");
@@ -66,12 +66,12 @@ fn datagrams_are_told_apart_and_never_cut() {
 }
 
 #[test]
-fn a_packet_that_fits_stays_as_it_is() {
+fn packet_that_fits_is_unchanged() {
     let packet = tcp(false, 0x10, 100);
     let one = Segments::of(&Offload::default(), &packet, 1400).expect("it fits");
     assert_eq!((one.count(), one.is_partial), (1, false));
     assert!(one.complete().eq([packet.clone()]));
-    // The kernel left the checksum to us, at its usual place and at another one.
+    // A partial checksum, first at the standard offset and then at another.
     let mut left = packet.clone();
     put16(&mut left, 36, !fold(pseudo(&packet, TCP, 120)));
     let one = Segments::of(&many(Kind::One, 0, false), &left, 1400).expect("it fits");
@@ -79,12 +79,12 @@ fn a_packet_that_fits_stays_as_it_is() {
     assert_eq!(one.complete().collect::<Vec<_>>(), [packet]);
     let inner = Offload { checksum: Some((60, 66)), ..Offload::default() };
     let one = Segments::of(&inner, &left, 1400).expect("it fits");
-    assert!(!one.is_partial, "no receiver would look there");
+    assert!(!one.is_partial, "the receiver would not find this checksum");
     assert!(one.complete().all(|one| one[66..68] != left[66..68]));
 }
 
 #[test]
-fn nonsense_is_refused() {
+fn rejects_malformed_packets() {
     let packet = tcp(true, 0x10, 100);
     for kind in [Kind::One, Kind::TcpV4, Kind::TcpV6, Kind::Udp] {
         for length in 0..packet.len() {

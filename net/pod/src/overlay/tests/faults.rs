@@ -1,4 +1,4 @@
-//! What happens to packets on a bad way: lost, late, twice, too long, or from another address than before.
+//! Tests packet loss, reordering, duplication, MTU changes and address changes.
 
 use std::{
     io::ErrorKind,
@@ -13,26 +13,26 @@ use nix::sys::socket::{setsockopt, sockopt};
 use super::{flood::Flood, *};
 use net_cluster::cipher::Kind;
 
-/// One packet of so many is lost, comes twice, or comes after so many others.
+/// One in this many packets is lost, duplicated or delayed. A delayed packet arrives `LATE_BY` packets later.
 const LOST: usize = 97;
 const TWICE: usize = 31;
 const LATE: usize = 23;
 const LATE_BY: usize = 5;
 
-/// How often a relay looks whether it is to end.
+/// How often a relay checks whether to stop.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// How a relay carries datagrams.
+/// Whether a relay injects faults.
 #[derive(Clone, Copy, PartialEq)]
 enum Carrying {
     Well,
     Badly,
 }
 
-/// Stands before a node's port, as a translating router does.
+/// A relay in front of a node's port that acts like a NAT router.
 struct Relay {
     ended: Arc<AtomicBool>,
-    /// Whom the node sees.
+    /// The socket that the node sees as its peer.
     back: Arc<ArcSwap<UdpSocket>>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -43,7 +43,7 @@ fn socket(address: &str) -> UdpSocket {
     socket
 }
 
-/// Carries what comes, until it is told to end. `next` sends a datagram on.
+/// Forwards datagrams from `receive` to `next` until `ended` is set.
 fn carry(
     ended: &AtomicBool,
     carrying: Carrying,
@@ -55,7 +55,7 @@ fn carry(
         let length = match come(&mut buffer) {
             Ok(length) => length,
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => continue,
-            // Somebody's port was closed meanwhile.
+            // A port was closed in the meantime.
             Err(_) => continue,
         };
         if carrying == Carrying::Well {
@@ -78,7 +78,7 @@ fn carry(
 }
 
 impl Relay {
-    /// Before the port of this node, at port 7555.
+    /// Starts a relay on port 7555 in front of `node`.
     fn start(node: &Node, carrying: Carrying) -> Self {
         let (own, port) = (format!("192.0.2.{}", node.number), format!("192.0.2.{}:7444", node.number));
         let (front, back) = node.machine.run(|| (socket(&format!("{own}:7555")), socket(&format!("{own}:0"))));
@@ -106,7 +106,7 @@ impl Relay {
         Self { ended, back, threads: vec![thread::spawn(inward), thread::spawn(outward)] }
     }
 
-    /// The node sees another address from now on, and the one before is nobody's.
+    /// Changes the address that the node sees and closes the old socket.
     fn rebind(&self, node: &Node) {
         self.back.store(Arc::new(node.machine.run(|| socket(&format!("192.0.2.{}:0", node.number)))));
     }
@@ -119,13 +119,13 @@ impl Drop for Relay {
     }
 }
 
-/// Two nodes that reach each other, the second behind a relay.
+/// Creates two connected nodes, the second behind a relay.
 fn behind_relay(carrying: Carrying) -> ([Node; 2], Relay) {
     let [mut a, mut b] = pair([1414, 1414]);
     let mut behind = b.as_peer();
     behind.addresses = vec!["192.0.2.2:7555".parse().unwrap()];
     a.peers.send_replace(vec![behind]);
-    // Only the first can dial: it is behind a router, too.
+    // Only the first node can dial, because it is also behind NAT.
     let mut hidden = a.as_peer();
     hidden.addresses.clear();
     b.peers.send_replace(vec![hidden]);
@@ -138,7 +138,7 @@ fn behind_relay(carrying: Carrying) -> ([Node; 2], Relay) {
 }
 
 #[test]
-fn packets_come_through_a_bad_way_and_a_changing_address() {
+fn survives_lossy_path_and_address_change() {
     let ([a, b], relay) = behind_relay(Carrying::Badly);
     let paths = [a.overlay().paths(), b.overlay().paths()];
     for turn in 0..3 {
@@ -149,17 +149,17 @@ fn packets_come_through_a_bad_way_and_a_changing_address() {
         }
         relay.rebind(&b);
     }
-    assert!(count(&b.overlay().counters().replayed) > 0, "what came twice");
+    assert!(count(&b.overlay().counters().replayed) > 0, "duplicates are counted");
     assert_eq!(count(&b.overlay().counters().unsealed), 0);
     assert!(paths.iter().all(|paths| paths.borrow().values().all(|state| *state == PathState::Alive)));
 }
 
 #[test]
-fn an_answer_finds_a_peer_that_has_just_moved() {
+fn reply_reaches_peer_that_just_moved() {
     let ([a, b], relay) = behind_relay(Carrying::Well);
     for turn in 0..5 {
         relay.rebind(&b);
-        // Neither is sent twice.
+        // Neither datagram is retried.
         for (from, to) in [(&a, &b), (&b, &a)] {
             assert_eq!(from.pod.datagram(None, &to.pod, to.addresses()[0], 100), Some(from.addresses()[0]), "{turn}");
         }
@@ -167,7 +167,7 @@ fn an_answer_finds_a_peer_that_has_just_moved() {
 }
 
 #[test]
-fn what_is_sealed_for_the_process_before_is_not_held_against_the_kernel() {
+fn packets_for_previous_process_do_not_disable_gro() {
     const TIMES: u64 = 8;
     const JOINED: usize = 4;
     let [a, b] = connected([1414, 1414]);
@@ -178,20 +178,20 @@ fn what_is_sealed_for_the_process_before_is_not_held_against_the_kernel() {
     for _ in 0..TIMES {
         socket.send_to(&under_unknown_key.repeat(JOINED), b.as_peer().addresses[0]).unwrap();
     }
-    // It comes to the same socket, after them.
+    // This datagram arrives on the same socket after them.
     assert_eq!(a.pod.datagram(None, &b.pod, b.addresses()[0], 100), Some(a.addresses()[0]));
     let counters = b.overlay().counters();
-    assert!(count(&counters.unsealed) >= TIMES * JOINED as u64, "they came");
+    assert!(count(&counters.unsealed) >= TIMES * JOINED as u64, "the stale packets arrived");
     assert_eq!(count(&counters.forged), 0);
 }
 
 #[test]
-fn a_way_that_becomes_narrow_stalls_nothing() {
+fn shrinking_mtu_does_not_stall_traffic() {
     let [mut a, mut b] = pair([1414, 1414]);
-    // A cable loses long packets only where they are single.
+    // A veth drops oversized packets only if they are not GSO packets.
     (a.carriage, b.carriage) = (Carriage::Single, Carriage::Single);
     let [a, b] = started([a, b]);
-    // First the other end loses what is too long, and tells nobody; then the own device refuses it; then all is as it was.
+    // First the far end silently drops large packets, then the local device rejects them, then the MTU is restored.
     for mtus in [[1500, 1300], [1300, 1300], [1500, 1500]] {
         a.machine.set_mtu("up0", mtus[0]);
         b.machine.set_mtu("up0", mtus[1]);
@@ -203,9 +203,9 @@ fn a_way_that_becomes_narrow_stalls_nothing() {
 }
 
 #[test]
-fn keys_are_replaced_while_packets_are_sent() {
+fn rotates_keys_under_traffic() {
     let [mut a, mut b] = pair([1414, 1414]);
-    // Each key is worn after 8,192 packets.
+    // Each key is rotated after 8,192 packets.
     (a.packets_per_key, b.packets_per_key) = (1 << 14, 1 << 14);
     let [a, b] = started([a, b]);
     for _ in 0..4 {

@@ -1,4 +1,4 @@
-//! Tunnels that are given more than they carry: packets are lost then, but they never stop.
+//! Tests that overloaded tunnels drop packets but never stall.
 
 use std::{
     io,
@@ -13,15 +13,15 @@ use std::{
 use super::*;
 use crate::testing::lab::PACKET_TIMEOUT;
 
-/// How often it is looked whether packets arrive.
+/// Interval for checking whether packets arrive.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// A connection whose packets share a queue with a flood may lose its first one several times.
+/// A connection that shares a queue with the flood may lose its SYN several times.
 const OPENS_WITHIN: Duration = Duration::from_secs(10);
 
-/// For two seconds, or as many as `FLOOD_SECONDS` says.
+/// Runs for `FLOOD_SECONDS`, or two seconds by default.
 #[test]
-fn a_flood_both_ways_stalls_nothing_and_kills_no_path() {
+fn bidirectional_flood_does_not_stall_or_kill_paths() {
     let seconds = std::env::var("FLOOD_SECONDS").map_or(2, |seconds| seconds.parse().expect("FLOOD_SECONDS"));
     let [a, b] = connected([1414, 1414]);
     let end = Instant::now() + Duration::from_secs(seconds);
@@ -29,7 +29,7 @@ fn a_flood_both_ways_stalls_nothing_and_kills_no_path() {
 }
 
 #[test]
-fn nor_does_one_that_wears_keys() {
+fn flood_with_key_rotation_does_not_stall() {
     const PACKETS_PER_KEY: u64 = 1 << 18;
     let [mut a, mut b] = pair([1414, 1414]);
     (a.packets_per_key, b.packets_per_key) = (PACKETS_PER_KEY, PACKETS_PER_KEY);
@@ -37,7 +37,8 @@ fn nor_does_one_that_wears_keys() {
     bear(&a, &b, || count(&a.overlay().counters().sent) < PACKETS_PER_KEY * 5 / 4);
 }
 
-/// Floods both ways while it is to go on. Transfers succeed meanwhile, packets never pause for long, and no path is taken for dead.
+/// Floods both directions while `keep_going` returns true. Checks that transfers succeed, packets never pause for long
+/// and no path is marked dead.
 fn bear(a: &Node, b: &Node, goes_on: impl Fn() -> bool) {
     let mut paths = [a.overlay().paths(), b.overlay().paths()];
     paths.iter_mut().for_each(Paths::mark_unchanged);
@@ -51,9 +52,9 @@ fn bear(a: &Node, b: &Node, goes_on: impl Fn() -> bool) {
         drop(going);
         (transfers, pause.join().unwrap())
     });
-    eprintln!("the longest pause {pause:?}; {counters:?}");
+    eprintln!("longest pause: {pause:?}; {counters:?}");
     assert!(pause < PACKET_TIMEOUT, "nothing arrived for {pause:?}");
-    assert!(paths.iter().all(|paths| !paths.has_changed().unwrap()), "a path was taken for dead");
+    assert!(paths.iter().all(|paths| !paths.has_changed().unwrap()), "a path was marked dead");
     let transfers = transfers.expect("all transfers succeed");
     eprintln!("{} transfers of 4 MiB, the slowest in {:?}", transfers.len(), transfers.iter().max());
 }
@@ -64,7 +65,8 @@ fn transfer(from: &Node, to: &Node) -> io::Result<Duration> {
     Ok(began.elapsed())
 }
 
-/// The longest time in which one of them received nothing. Counted in looks, so that a machine that stands still as a whole adds none.
+/// Returns the longest time in which either node received nothing. It counts polls, so a pause of the whole machine is
+/// excluded.
 fn longest_pause(counters: [&Counters; 2], ended: &Receiver<()>) -> Duration {
     let (mut seen, mut longest) = ([(0, 0); 2], 0);
     while ended.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout) {
@@ -77,7 +79,7 @@ fn longest_pause(counters: [&Counters; 2], ended: &Receiver<()>) -> Duration {
     LOOK * longest
 }
 
-/// Datagrams that nobody reads, as many as go, until it is dropped.
+/// Sends unread datagrams as fast as possible until dropped.
 pub(super) struct Flood(Arc<AtomicBool>, Option<JoinHandle<()>>);
 
 impl Flood {

@@ -1,7 +1,8 @@
-//! Messages of ctnetlink: the two questions we ask, and the flows in the answers. Pure; hostile lengths are cut.
+//! Encodes the ctnetlink dump and delete requests and parses the flows in responses. Does no I/O and tolerates invalid
+//! lengths.
 //!
-//! Layout: netlink header (16 bytes, this machine's order), nfgenmsg (4), attributes (length, type, value, padded to 4);
-//! ports and addresses in network order.
+//! A message is a netlink header (16 bytes, native byte order), nfgenmsg (4 bytes) and attributes (length, type and
+//! value, padded to 4 bytes). Ports and addresses are in network byte order.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -23,7 +24,7 @@ const DONE: u16 = 3;
 const ASK: u16 = 0x1 | 0x4;
 const ASK_ALL: u16 = 0x1 | 0x300;
 
-/// NLA_F_NESTED, and the part of an attribute's type that is the type.
+/// NLA_F_NESTED, and the mask that strips flags from an attribute's type.
 const NESTED: u16 = 0x8000;
 const TYPE_MASK: u16 = 0x3fff;
 
@@ -42,19 +43,19 @@ const FAMILY_V6: u8 = 10;
 pub(super) struct Flow {
     /// IP protocol number.
     pub(super) protocol: u8,
-    /// Who asks.
+    /// The original source.
     pub(super) client: SocketAddr,
-    /// Whom it thinks it asks.
+    /// The original destination.
     pub(super) asked: SocketAddr,
-    /// Who answers.
+    /// The reply source, which is the endpoint.
     pub(super) answers: SocketAddr,
-    /// Whom that one thinks it answers.
+    /// The reply destination.
     pub(super) answered: SocketAddr,
-    /// The original tuple as the kernel wrote it, which names the flow.
+    /// The raw original tuple, which identifies the flow.
     pub(super) original: Vec<u8>,
 }
 
-/// Part of an answer.
+/// One message of a response.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Said {
     Flow(Flow),
@@ -63,12 +64,12 @@ pub(super) enum Said {
     Error(i32),
 }
 
-/// Asks for all flows.
+/// Builds a request for all flows.
 pub(super) fn dump(sequence: u32) -> Vec<u8> {
     message(SUBSYSTEM | GET, ASK_ALL, sequence, 0, &[])
 }
 
-/// Asks that a flow be forgotten.
+/// Builds a request to delete a flow.
 pub(super) fn delete(sequence: u32, flow: &Flow) -> Vec<u8> {
     let family = if flow.client.is_ipv4() { FAMILY_V4 } else { FAMILY_V6 };
     let length =
@@ -81,7 +82,7 @@ pub(super) fn delete(sequence: u32, flow: &Flow) -> Vec<u8> {
 
 fn message(kind: u16, flags: u16, sequence: u32, family: u8, attributes: &[u8]) -> Vec<u8> {
     let length = HEADERS.0 + HEADERS.1 + attributes.len();
-    let length = u32::try_from(length).expect("our questions are small");
+    let length = u32::try_from(length).expect("requests are small");
     let mut bytes = Vec::new();
     bytes.extend(length.to_ne_bytes());
     bytes.extend(kind.to_ne_bytes());
@@ -93,7 +94,7 @@ fn message(kind: u16, flags: u16, sequence: u32, family: u8, attributes: &[u8]) 
     bytes
 }
 
-/// What a datagram says in answer to a question. Flows that are not understood are left out.
+/// Parses the responses to request `sequence` in a datagram. Skips flows that cannot be parsed.
 pub(super) fn read(mut datagram: &[u8], sequence: u32) -> Vec<Said> {
     let mut said = Vec::new();
     while let Some((length, kind, of)) = header(datagram) {
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_a_flow_and_the_end_and_errors() {
+    fn parses_flows_done_and_errors() {
         let (bytes, original) = sample();
         let read_all = [bytes, message(DONE, 2, 7, 0, &[]), message(DONE, 2, 6, 0, &[])].concat();
         let flow = Flow {
@@ -204,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_bytes_are_survived() {
+    fn tolerates_truncated_input() {
         let (bytes, _) = sample();
         for length in 0..bytes.len() {
             assert!(read(&bytes[..length], 7).is_empty());

@@ -1,4 +1,4 @@
-//! The objects as the API writes them: only fields that [`super`] reads. Unknown ones are passed over.
+//! The API representation of Services and EndpointSlices, limited to the fields that [`super`] uses.
 
 use serde::Deserialize;
 
@@ -138,7 +138,7 @@ pub(super) struct RawName {
 }
 
 impl RawEndpoint {
-    /// Unset `ready` means ready, unset `serving` means as `ready` (upstream's words for consumers of slices).
+    /// As upstream specifies for consumers, an unset `ready` means true and an unset `serving` follows `ready`.
     pub(super) fn read(self) -> Option<Endpoint> {
         let ready = self.conditions.ready.unwrap_or(true);
         let hints = self.hints.unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Ways in from outside: ports of the node, addresses of load balancers. Each test plays a node in namespaces of its own, and
-//! needs root.
+//! Tests external access through host ports, NodePorts and load balancer addresses. Each test simulates a node in its
+//! own namespaces. Requires root.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, UdpSocket};
@@ -16,7 +16,7 @@ fn timed_out(answer: std::io::Result<String>) -> bool {
 }
 
 #[test]
-fn a_pod_has_ports_of_the_node() {
+fn host_ports_reach_the_pod() {
     let mut lab = Lab::start();
     let ((client, client_ip), (a, a_ip)) = (lab.pod("client"), lab.pod("a"));
     serve(&a, "a", 8080);
@@ -51,7 +51,7 @@ fn a_pod_has_ports_of_the_node() {
 }
 
 #[test]
-fn pods_do_not_reach_what_listens_at_the_nodes_loopback_addresses() {
+fn pods_cannot_reach_node_loopback() {
     let mut lab = Lab::start();
     let (a, _) = lab.pod("a");
     serve(&lab.node, "node", 9000);
@@ -66,7 +66,7 @@ fn pods_do_not_reach_what_listens_at_the_nodes_loopback_addresses() {
 }
 
 #[test]
-fn clients_of_a_node_need_no_endpoint_there() {
+fn local_clients_need_no_local_endpoint() {
     let mut lab = Lab::start();
     let ((client, client_ip), (b, b_ip)) = (lab.pod("client"), lab.pod("b"));
     serve(&b, "b", 8080);
@@ -87,7 +87,7 @@ fn clients_of_a_node_need_no_endpoint_there() {
 }
 
 #[test]
-fn a_port_of_the_node_leads_out_of_the_cluster_too() {
+fn node_port_reaches_endpoint_outside_cluster() {
     let mut lab = Lab::start();
     let (client, _) = lab.pod("client");
     serve(&lab.neighbour, "outer", 9090);
@@ -102,7 +102,7 @@ fn a_port_of_the_node_leads_out_of_the_cluster_too() {
     assert_eq!(ask(&client, "10.43.0.5:80").unwrap(), format!("outer {NODE}"));
 }
 
-/// A Service at an address that the neighbour reaches through the node.
+/// Builds a LoadBalancer Service whose address the neighbour reaches through the node.
 fn balanced(ranges: &Value) -> Option<Service> {
     let spec = json!({ "clusterIP": "10.43.0.5", "type": "LoadBalancer", "externalIPs": ["198.51.100.6"],
                        "loadBalancerSourceRanges": ranges, "ports": [{ "port": 80, "protocol": "TCP" }] });
@@ -111,7 +111,7 @@ fn balanced(ranges: &Value) -> Option<Service> {
 }
 
 #[test]
-fn a_load_balancer_lets_its_clients_pass_and_no_others() {
+fn load_balancer_enforces_source_ranges() {
     let mut lab = Lab::start();
     let (a, a_ip): (_, IpAddr) = lab.pod("a");
     serve(&a, "a", 8080);
@@ -122,7 +122,7 @@ fn a_load_balancer_lets_its_clients_pass_and_no_others() {
         table.set_slice(key("web"), slice("web", "TCP", 8080, &[(a_ip.to_string(), "n1")]));
     });
     assert!(timed_out(ask(&lab.neighbour, "198.51.100.5:80")));
-    assert!(ask(&lab.neighbour, "198.51.100.6:80").unwrap().starts_with("a "), "that is no balancer's");
+    assert!(ask(&lab.neighbour, "198.51.100.6:80").unwrap().starts_with("a "), "source ranges do not apply to externalIPs");
     lab.change(|table| table.set_service(key("web"), balanced(&json!(["203.0.113.0/24", "192.0.2.0/24"]))));
     assert!(ask(&lab.neighbour, "198.51.100.5:80").unwrap().starts_with("a "));
     lab.restart();
@@ -130,11 +130,11 @@ fn a_load_balancer_lets_its_clients_pass_and_no_others() {
         table.set_service(key("web"), balanced(&json!(["203.0.113.0/24", "192.0.2.0/24"])));
         table.set_slice(key("web"), slice("web", "TCP", 8080, &[(a_ip.to_string(), "n1")]));
     });
-    assert_eq!(same, 0, "what the kernel lists is what was written");
+    assert_eq!(same, 0, "the kernel's listing matches the desired state");
 }
 
 #[test]
-fn names_are_answered_where_the_usual_port_is_taken() {
+fn dns_is_redirected_when_standard_port_is_taken() {
     let mut lab = Lab::start();
     let (client, _) = lab.pod("client");
     lab.node.add_address("lo", "10.43.0.10".parse().unwrap());
@@ -157,13 +157,13 @@ fn names_are_answered_where_the_usual_port_is_taken() {
 }
 
 #[test]
-fn a_balancers_address_is_there_for_its_ports_and_for_whoever_looks() {
+fn load_balancer_address_serves_only_its_ports_and_ping() {
     let mut lab = Lab::start();
     let (a, a_ip) = lab.pod("a");
     serve(&a, "a", 8080);
     serve(&lab.node, "node", 81);
     const ADDRESS: &str = "198.51.100.201";
-    // As if the neighbour had asked where it is.
+    // Simulate the result of address resolution.
     lab.neighbour.route("up0", ADDRESS);
     let neighbour = ["neigh", "add", ADDRESS, "lladdr", "02:00:00:00:00:01", "dev", "up0"];
     lab.neighbour.run(|| assert!(Command::new("ip").args(neighbour).status().unwrap().success()));
@@ -182,12 +182,12 @@ fn a_balancers_address_is_there_for_its_ports_and_for_whoever_looks() {
     assert_eq!(announced, [ADDRESS.parse::<IpAddr>().unwrap()]);
     assert!(ask(&lab.neighbour, &format!("{ADDRESS}:80")).unwrap().starts_with("a "));
     let other = ask(&lab.neighbour, &format!("{ADDRESS}:81")).unwrap_err();
-    assert_eq!(other.kind(), ErrorKind::ConnectionRefused, "the node's own ports are not its");
+    assert_eq!(other.kind(), ErrorKind::ConnectionRefused, "the node's own ports are not exposed");
     let ping = || Command::new("ping").args(["-c1", "-W2", ADDRESS]).output();
     if let Ok(pinged) = lab.neighbour.run(ping) {
         assert!(pinged.status.success(), "{}", String::from_utf8_lossy(&pinged.stdout));
     }
-    // The node lends its own address: what listens there already stays.
+    // When the load balancer uses the node's address, existing listeners keep their ports.
     lab.change(|table| table.set_service(key("web"), balanced(NODE, 81)));
     assert!(lab.proxy.table.announced().is_empty());
     assert!(ask(&lab.neighbour, &format!("{NODE}:81")).unwrap().starts_with("node "));

@@ -1,4 +1,4 @@
-//! What the kernel makes of the table. Each test plays a node in namespaces of its own, and needs root.
+//! Tests the table's effect in the kernel. Each test simulates a node in its own namespaces. Requires root.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -11,10 +11,10 @@ use super::lab::{Connection, Datagrams, Lab, NODE, NODE_V6, ask, serve};
 use super::{key, service, slice};
 use crate::testing::lab::Machine;
 
-/// A refusal comes within a round trip; this is for a loaded machine.
+/// A rejection takes one round trip. This allows for a loaded machine.
 const AT_ONCE: Duration = Duration::from_millis(500);
 
-/// Who answered how often, of so many connections.
+/// Opens `count` connections and counts the responses per server.
 fn tally(machine: &Machine, to: &str, count: usize) -> BTreeMap<String, usize> {
     let mut tally = BTreeMap::new();
     for _ in 0..count {
@@ -48,8 +48,8 @@ fn connections_are_spread_over_the_endpoints() {
     });
     let tally = tally(&client, "10.43.0.5:80", 40);
     assert!(tally.len() == 2 && tally.values().all(|count| *count >= 5), "{tally:?}");
-    assert!(ask(&client, "10.43.0.5:80").unwrap().ends_with(&client_ip.to_string()), "pods are seen as themselves");
-    assert!(ask(&lab.node, "10.43.0.5:80").unwrap().ends_with(" 10.42.0.1"), "the host is seen as the overlay");
+    assert!(ask(&client, "10.43.0.5:80").unwrap().ends_with(&client_ip.to_string()), "pod source addresses are preserved");
+    assert!(ask(&lab.node, "10.43.0.5:80").unwrap().ends_with(" 10.42.0.1"), "the host uses its overlay address");
     let verdicts: BTreeSet<_> = (0..40).map(|_| Datagrams::open(&client, "10.43.0.5:53").ask().unwrap()).collect();
     assert_eq!(verdicts.len(), 2, "{verdicts:?}");
 }
@@ -67,7 +67,7 @@ fn a_pod_reaches_itself_through_its_service() {
 }
 
 #[test]
-fn a_port_of_the_node_leads_to_the_endpoints() {
+fn node_port_reaches_endpoints() {
     let mut lab = Lab::start();
     let ((client, _), (a, a_ip)) = (lab.pod("client"), lab.pod("a"));
     serve(&a, "a", 8080);
@@ -125,7 +125,7 @@ fn without_endpoints_clients_are_refused_at_once() {
     for machine in [&client, &lab.node] {
         refused_at_once(machine, "10.43.0.5:80");
         refused_at_once(machine, "10.43.0.5:81");
-        // Whoever sends from the node itself hears of the filter that refuses, as with upstream's proxies.
+        // A sender on the node itself gets the filter's error directly, as with upstream's proxies.
         let error = Datagrams::open(machine, "10.43.0.5:53").ask().unwrap_err();
         assert!(matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::PermissionDenied), "{error}");
         let unknown = ask(machine, "10.43.0.99:80").unwrap_err();
@@ -134,7 +134,7 @@ fn without_endpoints_clients_are_refused_at_once() {
 }
 
 #[test]
-fn a_client_sticks_to_its_endpoint_while_that_serves() {
+fn session_affinity_holds_while_endpoint_serves() {
     let mut lab = Lab::start();
     let pods: Vec<_> = ["a", "b", "c", "d"].iter().map(|name| (*name, lab.pod(name))).collect();
     let mut endpoints = Vec::new();
@@ -156,7 +156,7 @@ fn a_client_sticks_to_its_endpoint_while_that_serves() {
         kept.map(|(_, endpoint)| endpoint.clone()).collect::<Vec<_>>()
     };
     lab.change(|table| table.set_slice(key("web"), slice("web", "TCP", 8080, &without(other))));
-    assert_eq!(tally(&client, "10.43.0.5:80", 10).keys().next(), first.keys().next(), "another one went");
+    assert_eq!(tally(&client, "10.43.0.5:80", 10).keys().next(), first.keys().next(), "another endpoint was removed");
     lab.change(|table| table.set_slice(key("web"), slice("web", "TCP", 8080, &without(chosen))));
     let second = tally(&client, "10.43.0.5:80", 20);
     assert!(second.len() == 1 && second.keys().next() != first.keys().next(), "{first:?} {second:?}");
@@ -177,15 +177,15 @@ fn running_connections_outlive_changes_and_restarts() {
     let mut running = Connection::open(&client, "10.43.0.5:80").unwrap();
     assert!(running.ask().unwrap().starts_with("a "));
     lab.change(|table| fill(table, b_ip.clone()));
-    assert!(running.ask().unwrap().starts_with("a "), "what runs goes on");
-    assert!(ask(&client, "10.43.0.5:80").unwrap().starts_with("b "), "what is new goes elsewhere");
+    assert!(running.ask().unwrap().starts_with("a "), "the existing connection continues");
+    assert!(ask(&client, "10.43.0.5:80").unwrap().starts_with("b "), "new connections use the new endpoint");
     let before = lab.listing();
     lab.restart();
     assert!(ask(&client, "10.43.0.5:80").unwrap().starts_with("b "), "with no process at all");
     assert_eq!(lab.change(|table| fill(table, b_ip.clone())), 0, "nothing had to change");
     assert_eq!(lab.listing(), before);
     lab.restart();
-    assert!(lab.change(|table| fill(table, a_ip.clone())) > 0, "news of the time between");
+    assert!(lab.change(|table| fill(table, a_ip.clone())) > 0, "changes made during the restart are applied");
     assert!(running.ask().unwrap().starts_with("a ") && ask(&client, "10.43.0.5:80").unwrap().starts_with("a "));
     lab.restart();
     lab.proxy.table = super::Table::new(super::Facts { own_services: Vec::new(), ..super::facts() }, super::around());
@@ -196,7 +196,7 @@ fn running_connections_outlive_changes_and_restarts() {
 }
 
 #[test]
-fn a_table_that_others_took_away_is_put_back() {
+fn restores_externally_deleted_table() {
     let mut lab = Lab::start();
     let (client, _) = lab.pod("client");
     lab.change(|table| table.set_service(key("web"), service("10.43.0.5", &json!({}))));
@@ -205,14 +205,14 @@ fn a_table_that_others_took_away_is_put_back() {
     };
     nft(&["flush", "ruleset"]);
     lab.look();
-    assert!(lab.change(|_| {}) > 0, "put back");
+    assert!(lab.change(|_| {}) > 0, "the table is restored");
     lab.look();
     assert_eq!(lab.change(|_| {}), 0, "once");
     refused_at_once(&client, "10.43.0.5:80");
 }
 
 #[test]
-fn pods_pass_where_docker_forwards_nothing() {
+fn pod_traffic_passes_docker_forward_policy() {
     let mut lab = Lab::start();
     let ((client, _), (a, a_ip)) = (lab.pod("client"), lab.pod("a"));
     serve(&a, "a", 8080);
@@ -248,7 +248,7 @@ fn connections_to_a_dead_node_are_reset() {
     let reset = lab.node.run(|| super::conntrack::Conntrack::open().unwrap().reset(&[a_ip.into()]).unwrap());
     assert_eq!(reset, 1, "the one through the Service");
     assert_eq!(running.ask().unwrap_err().kind(), ErrorKind::ConnectionReset);
-    assert!(direct.ask().unwrap().starts_with("a "), "who asked the pod itself is not concerned");
+    assert!(direct.ask().unwrap().starts_with("a "), "direct connections to the pod are unaffected");
 }
 
 #[test]
@@ -288,9 +288,9 @@ fn two_thousand_services_load_quickly_and_one_change_stays_small() {
     let started = Instant::now();
     let changed = lab.change(|table| table.set_slice(key("s7"), slice("s7", "TCP", 8080, &endpoints(7)[..2])));
     let change = started.elapsed();
-    assert_eq!(changed, 3, "the verdict in place, one slot less");
+    assert_eq!(changed, 3, "the verdict is replaced and one slot is removed");
     eprintln!("2000 Services of 3 endpoints: {load:?}; one endpoint less: {change:?}");
-    // Fast enough on a loaded machine of a debug build; the figures above tell more.
+    // Generous limits for a debug build on a loaded machine. See the timings printed above.
     assert!(load < Duration::from_secs(10) && change < Duration::from_secs(2), "{load:?} {change:?}");
     lab.restart();
     let started = Instant::now();

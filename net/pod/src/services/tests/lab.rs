@@ -1,4 +1,4 @@
-//! A node with pods and a neighbour, in network namespaces. Main type: [`Lab`].
+//! A test fixture: a node with pods and a neighbour, in network namespaces.
 
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -26,7 +26,7 @@ pub(crate) struct Lab {
 }
 
 impl Lab {
-    /// `None` where this is not root.
+    /// Returns `None` if not running as root.
     pub(crate) fn start() -> Self {
         let (node, neighbour) = (Machine::new(), Machine::new());
         node.connect(&neighbour, 1500, &[NODE, NODE_V6], &[NEIGHBOUR, NEIGHBOUR_V6]);
@@ -34,7 +34,7 @@ impl Lab {
         let state_dir = dir.path().join("state");
         let config = PodNetworkConfig { ranges: facts().own_pods, state_dir, mtu: 1280 };
         let network = node.run(|| PodNetwork::open(config).unwrap());
-        // What the overlay does where there is one: a way to Services, under the overlay address.
+        // Add the route to Services with the overlay source address, as the overlay would.
         for (range, own) in [("10.43.0.0/16", "10.42.0.1"), ("fd43::/112", "fd42:1::1")] {
             node.add_address("lo", own.parse().unwrap());
             let route = ["route", "replace", range, "dev", "lo", "src", own];
@@ -57,25 +57,25 @@ impl Lab {
         (Machine::mounted(&attached.netns), attached.addresses)
     }
 
-    /// Changes the table and puts it in force; returns how many elements that took.
+    /// Applies `change` to the table and the kernel. Returns the number of changed elements.
     pub(crate) fn change(&mut self, change: impl FnOnce(&mut Table)) -> usize {
         change(&mut self.proxy.table);
         let proxy = &mut self.proxy;
         self.node.run(|| block_on(proxy.sync()).unwrap())
     }
 
-    /// Has it look for its table.
+    /// Makes the proxy check that its table exists.
     pub(crate) fn look(&mut self) {
         let proxy = &mut self.proxy;
         self.node.run(|| block_on(proxy.look()).unwrap());
     }
 
-    /// A new process that knows nothing yet.
+    /// Simulates a restarted process with no state.
     pub(crate) fn restart(&mut self) {
         self.proxy = Proxy::new(Table::new(facts(), around()), Nft::default());
     }
 
-    /// What the kernel holds, counted by word.
+    /// Returns nft's text listing of the table.
     pub(crate) fn listing(&self) -> String {
         let list = || std::process::Command::new("nft").args(["list", "table", "inet", "mesh"]).output().unwrap();
         String::from_utf8(self.node.run(list).stdout).unwrap()
@@ -92,8 +92,7 @@ impl Drop for Lab {
     }
 }
 
-/// Answers every TCP connection and every datagram on a port with `name client-address`, until the process ends. A
-/// connection is answered line by line.
+/// Replies with `name client-address` to each datagram and to each byte on a TCP connection, until the process exits.
 pub(crate) fn serve(machine: &Machine, name: &str, port: u16) {
     let listener = machine.run(|| TcpListener::bind(("::", port)).unwrap());
     let tcp = name.to_owned();
@@ -131,7 +130,7 @@ impl Connection {
         Ok(Self(stream))
     }
 
-    /// Says something and reads the answer.
+    /// Sends a byte and reads the response line.
     pub(crate) fn ask(&mut self) -> io::Result<String> {
         self.0.write_all(b"?")?;
         let mut verdict = String::new();
@@ -149,7 +148,7 @@ impl Drop for Connection {
     }
 }
 
-/// Connects anew and asks once.
+/// Opens a new connection and makes one request.
 pub(crate) fn ask(machine: &Machine, to: &str) -> io::Result<String> {
     Connection::open(machine, to)?.ask()
 }

@@ -1,4 +1,4 @@
-//! A good history passes; each kind of wrong one is found.
+//! Tests that the checker accepts a correct history and detects each kind of violation.
 
 use super::*;
 use crate::workload::judge::judge;
@@ -12,7 +12,8 @@ fn event(revision: u64, key: &str, token: Token) -> Event {
     Event { revision, key: key.into(), token }
 }
 
-/// One object is created, patched, read, updated; another comes and goes; one write is never answered.
+/// A correct run: one object is created, patched, read and updated; another is created and deleted; one write gets no
+/// response.
 fn good() -> Record {
     let operations = vec![
         operation("r", Action::Create, 1, 10, Some((20, Some(5)))),
@@ -30,7 +31,7 @@ fn good() -> Record {
     Record { operations, watchers: vec![told.clone(), told], finals: vec![shown.clone(), shown] }
 }
 
-/// Seeds something wrong; the judge must say so in these words.
+/// Injects an error and expects a violation that contains this text.
 fn check(name: &str, seed: impl FnOnce(&mut Record), words: &str) {
     let mut record = good();
     seed(&mut record);
@@ -39,12 +40,12 @@ fn check(name: &str, seed: impl FnOnce(&mut Record), words: &str) {
 }
 
 #[test]
-fn a_good_history_passes() {
+fn accepts_correct_history() {
     assert_eq!(judge(&good()), Vec::<String>::new());
 }
 
 #[test]
-fn an_unanswered_write_may_happen_late() {
+fn unacknowledged_write_may_apply_late() {
     let mut record = good();
     for told in &mut record.watchers {
         told.events.push(event(10, "r", 9));
@@ -56,7 +57,7 @@ fn an_unanswered_write_may_happen_late() {
 }
 
 #[test]
-fn every_kind_of_wrong_history_is_found() {
+fn detects_every_kind_of_violation() {
     check("a lost write", |run| forget(run, 6), "acknowledged and lost");
     check(
         "a write under another revision",
@@ -65,18 +66,18 @@ fn every_kind_of_wrong_history_is_found() {
     );
     check("a denied write that happened", |run| run.operations[1].ending = Ending::Denied(503), "denied, yet applied");
     check("a write applied twice", |run| tell(run, event(11, "r", 2)), "applied twice");
-    check("a write nobody asked for", |run| tell(run, event(11, "r", 77)), "nobody asked");
+    check("a write that was never requested", |run| tell(run, event(11, "r", 77)), "unrequested change");
     check("a stale read", |run| reads(run, 2, (1, Some(5))), "no version explains");
-    check("a read of what is not there yet", |run| reads(run, 2, (0, None)), "no version explains");
-    check("a read of what is gone", |run| reads(run, 6, (4, Some(7))), "no version explains");
-    check("a read of what nobody wrote", |run| reads(run, 2, (88, Some(6))), "no version explains");
-    check("an update over another's write", |run| run.operations[3].action = Action::Update(5), "replaced another");
-    check("a create over something", |run| run.operations[3].action = Action::Create, "create replaced");
-    check("a write before one that was answered", swap, "no version explains");
-    check("a gap in one watch", |run| drop(run.watchers[1].events.remove(2)), "watcher 1 was not told");
-    check("a change told twice", |run| run.watchers[0].wrong.push("told after".into()), "told after");
-    check("a node that shows something else", |run| shows(run, 1, "r", (6, 2)), "node 1 shows r");
-    check("a node that shows what was removed", |run| shows(run, 0, "own", (7, 4)), "shows own");
+    check("a read that misses an existing object", |run| reads(run, 2, (0, None)), "no version explains");
+    check("a read of a deleted object", |run| reads(run, 6, (4, Some(7))), "no version explains");
+    check("a read of a value that was never written", |run| reads(run, 2, (88, Some(6))), "no version explains");
+    check("an update that overwrites another write", |run| run.operations[3].action = Action::Update(5), "replaced another");
+    check("a create that overwrites an object", |run| run.operations[3].action = Action::Create, "create replaced");
+    check("a write ordered before an acknowledged one", swap, "no version explains");
+    check("a gap in one watch", |run| drop(run.watchers[1].events.remove(2)), "watcher 1 did not receive");
+    check("a change delivered twice", |run| run.watchers[0].wrong.push("arrived after".into()), "arrived after");
+    check("a node with a different final state", |run| shows(run, 1, "r", (6, 2)), "node 1 shows r");
+    check("a node that shows a deleted object", |run| shows(run, 0, "own", (7, 4)), "shows own");
 }
 
 fn shows(run: &mut Record, node: usize, key: &str, what: (u64, Token)) {
@@ -101,7 +102,7 @@ fn reads(run: &mut Record, place: usize, (token, revision): (Token, Option<u64>)
     run.operations[place].ending = Ending::Answered(at, revision);
 }
 
-/// The patch is asked after the update was answered, yet has the older revision.
+/// Makes the patch start after the update was acknowledged, although it has the older revision.
 fn swap(run: &mut Record) {
     run.operations[1].called = 81;
     run.operations[1].ending = Ending::Answered(85, Some(6));

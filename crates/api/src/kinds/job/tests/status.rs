@@ -1,8 +1,8 @@
-//! Statuses of Jobs: what is let be written.
+//! Tests of Job status validation.
 
 use super::*;
 
-/// What is told of a change of the status of a Job with this spec.
+/// Asserts the errors of a status update for a Job with this spec.
 fn check(spec: Value, old: Value, new: Value, expect: &[&str]) {
     let with = |status: &Value| json!({ "spec": spec, "status": status });
     let mut errors = Errors::new();
@@ -15,7 +15,7 @@ fn conditions(names: &[&str]) -> Value {
 }
 
 #[test]
-fn what_has_ended_stays_so() {
+fn terminal_state_is_irreversible() {
     let complete =
         json!({ "startTime": AT, "completionTime": AT, "conditions": conditions(&["SuccessCriteriaMet", "Complete"]) });
     check(json!({}), json!({ "startTime": AT }), complete.clone(), &[]);
@@ -66,7 +66,7 @@ fn what_has_ended_stays_so() {
 }
 
 #[test]
-fn pods_and_indexes_are_told_once() {
+fn rejects_duplicate_pods_and_indexes() {
     let twice = json!({ "uncountedTerminatedPods": { "succeeded": ["a"], "failed": ["", "a"] } });
     check(
         json!({}),

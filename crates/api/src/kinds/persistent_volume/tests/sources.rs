@@ -1,14 +1,14 @@
-//! Sources of volumes, each wrong thing beside what is told of it.
+//! Validation tests for PersistentVolume sources.
 
 use super::*;
 
-/// The volume is this and nothing else.
+/// Asserts the errors of a volume that has only this source.
 fn check_source(source: &str, value: Value, expect: &[&str]) {
     check(json!({ "hostPath": null, source: value }), expect);
 }
 
 #[test]
-fn sources_say_what_they_need() {
+fn validates_sources() {
     check_source("hostPath", json!({ "path": "" }), &["spec.hostPath.path: Required value"]);
     check_source(
         "nfs",
@@ -32,7 +32,7 @@ fn sources_say_what_they_need() {
 }
 
 #[test]
-fn targets_of_a_storage_network_are_sound() {
+fn validates_san_targets() {
     check_source("iscsi", json!({ "targetPortal": "a:3260", "iqn": "iqn.2001-04.com.example:a", "lun": 0 }), &[]);
     check_source("iscsi", json!({ "targetPortal": "a", "iqn": "eui.0123456789abcdef", "lun": 0 }), &[]);
     check_source(
@@ -61,7 +61,7 @@ fn targets_of_a_storage_network_are_sound() {
 }
 
 #[test]
-fn sources_of_clouds_are_sound() {
+fn validates_cloud_sources() {
     check_source(
         "flexVolume",
         json!({ "driver": "d", "options": { "kubernetes.io/a": "b" } }),
@@ -89,7 +89,7 @@ fn sources_of_clouds_are_sound() {
 }
 
 #[test]
-fn sources_tell_of_each_field_they_lack() {
+fn reports_each_missing_field() {
     let needs: &[(&str, &[&str])] = &[
         ("awsElasticBlockStore", &["volumeID"]),
         ("glusterfs", &["endpoints", "path"]),

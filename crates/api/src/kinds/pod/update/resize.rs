@@ -1,5 +1,6 @@
-//! Resizing: what containers ask for changes while they run. Spec:
-//! <https://kubernetes.io/docs/tasks/configure-pod-container/resize-container-resources/>.
+//! Validation of in-place pod resizes.
+//!
+//! See <https://kubernetes.io/docs/tasks/configure-pod-container/resize-container-resources/>.
 
 use serde_json::{Value, json};
 
@@ -15,7 +16,7 @@ use crate::{
     meta,
 };
 
-/// CPU and memory of containers change; the class of the pod does not.
+/// Validates a resize. Only CPU and memory may change, and the QoS class must stay the same.
 pub(super) fn check(new: &Value, old: &Value, errors: &mut Errors) {
     let refusal = match old {
         _ if meta::annotation(old, validate::MIRROR).is_some() => Some("static pods cannot be resized"),

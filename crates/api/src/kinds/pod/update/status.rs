@@ -1,4 +1,6 @@
-//! What a pod's status may become. Spec: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>.
+//! Validation of pod status updates.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>.
 
 use std::collections::HashSet;
 
@@ -12,14 +14,14 @@ use crate::field::{Errors, Path};
 
 const STATUS: Path<'static> = Path::new("status");
 
-/// Conditions whose names need no domain.
+/// Built-in condition types, which are not validated as qualified names.
 const SYSTEM: &[&str] = &["PodScheduled", "Ready", "Initialized"];
 
-/// Lists of the status of containers; which policy says whether they start again.
+/// The container status lists, each with a restart policy that overrides the pod's.
 const LISTS: &[(&str, Option<&str>)] =
     &[("containerStatuses", None), ("initContainerStatuses", None), ("ephemeralContainerStatuses", Some("Never"))];
 
-/// A change of the status.
+/// Validates a status update.
 pub(super) fn check(new: &Value, old: &Value, errors: &mut Errors) {
     super::annotations(new, old, errors);
     conditions(new, errors);
@@ -37,7 +39,7 @@ pub(super) fn check(new: &Value, old: &Value, errors: &mut Errors) {
     addresses(new, errors);
 }
 
-/// Upstream tells of these as if they were metadata.
+/// Upstream reports these errors under `metadata`.
 fn conditions(new: &Value, errors: &mut Errors) {
     let path = Path::new("metadata");
     let path = path.child("conditions");
@@ -49,7 +51,7 @@ fn conditions(new: &Value, errors: &mut Errors) {
     }
 }
 
-/// What has ended for good stays so.
+/// Checks that a terminated container that cannot restart stays terminated.
 fn restarts(new: &Value, old: &Value, list: &str, policy: &str, errors: &mut Errors) {
     let (pointer, path) = (format!("/status/{list}"), STATUS.child(list));
     if policy == "Always" || (list != "ephemeralContainerStatuses" && restarts_all(old)) {
@@ -70,20 +72,20 @@ fn restarts(new: &Value, old: &Value, list: &str, policy: &str, errors: &mut Err
     }
 }
 
-/// A pod whose containers may all begin anew.
+/// Returns whether any container has a `RestartAllContainers` rule.
 fn restarts_all(pod: &Value) -> bool {
     let all = ["/spec/initContainers", "/spec/containers"].into_iter().flat_map(|list| items(pod, list));
     let mut rules = all.flat_map(|one| items(one, "/restartPolicyRules"));
     rules.any(|rule| text(rule, "/action") == "RestartAllContainers")
 }
 
-/// A container with a restart policy or rules of its own.
+/// Returns whether a container has its own restart policy or rules that can restart it.
 fn restarts_itself(container: &Value) -> bool {
     matches!(text(container, "/restartPolicy"), "Always" | "OnFailure")
         || !items(container, "/restartPolicyRules").is_empty()
 }
 
-/// One address of each family at most, and the single one first.
+/// Checks that there is at most one IP per family, and that `hostIP` is the first of `hostIPs`.
 fn addresses(new: &Value, errors: &mut Errors) {
     for (single, list) in [("hostIP", "hostIPs"), ("podIP", "podIPs")] {
         let (path, all) = (STATUS.child(list), items(new, &format!("/status/{list}")));

@@ -1,4 +1,4 @@
-//! Changes that are let pass, and what is told of others.
+//! Tests of pod update validation.
 
 use serde_json::{Value, json};
 
@@ -21,7 +21,7 @@ fn errors(part: &str, new: &Value, old: &Value) -> Vec<String> {
     errors.0.iter().map(ToString::to_string).collect()
 }
 
-/// The errors of changing a pod from what `before` makes of it to what `after` makes of that.
+/// Asserts the errors of applying the patch `after` to a pod built with the patch `before`.
 fn check(part: &str, before: Value, after: Value, expect: &[&str]) {
     let old = pod(&before);
     let mut new = old.clone();
@@ -30,7 +30,7 @@ fn check(part: &str, before: Value, after: Value, expect: &[&str]) {
 }
 
 #[test]
-fn little_of_a_spec_may_change() {
+fn most_of_the_spec_is_immutable() {
     let spec = |before: Value, after: Value, expect: &[&str]| {
         check("", json!({ "spec": before }), json!({ "spec": after }), expect);
     };
@@ -89,7 +89,7 @@ fn little_of_a_spec_may_change() {
 }
 
 #[test]
-fn a_status_does_not_go_back() {
+fn status_cannot_regress() {
     let status = |before: Value, after: Value, expect: &[&str]| {
         check("status", json!({ "status": before }), json!({ "status": after }), expect);
     };
@@ -122,7 +122,7 @@ fn a_status_does_not_go_back() {
 }
 
 #[test]
-fn ephemeral_containers_only_come() {
+fn ephemeral_containers_can_only_be_added() {
     let with = |list: Value| json!({ "spec": { "ephemeralContainers": list } });
     let one = json!({ "name": "e", "image": "i" });
     check("ephemeralcontainers", json!({}), with(json!([one])), &[]);
@@ -141,7 +141,7 @@ fn ephemeral_containers_only_come() {
 }
 
 #[test]
-fn a_resize_changes_amounts_and_not_the_class() {
+fn resize_keeps_qos_class() {
     let with = |requests: Value| json!({ "spec": { "containers": [{ "name": "a", "image": "i:1", "resources": { "requests": requests } }] }, "status": { "qosClass": "Burstable" } });
     let (old, new) = (pod(&with(json!({ "cpu": "1" }))), pod(&with(json!({ "cpu": "2" }))));
     assert_eq!(errors("resize", &new, &old), [""; 0]);
@@ -156,16 +156,16 @@ fn a_resize_changes_amounts_and_not_the_class() {
 }
 
 #[test]
-fn parts_take_only_what_is_theirs() {
+fn subresources_change_only_their_fields() {
     let old = pod(&json!({}));
     let mut new = pod(
         &json!({ "spec": { "hostname": "h", "ephemeralContainers": [{ "name": "e", "image": "i" }] }, "status": { "phase": "Failed" } }),
     );
-    (POD.subresource("ephemeralcontainers").expect("a part").prepare_update)(&mut new, &old);
+    (POD.subresource("ephemeralcontainers").expect("a subresource").prepare_update)(&mut new, &old);
     assert_eq!((&new["spec"]["hostname"], &new["status"]["phase"]), (&Value::Null, &json!("Running")));
     assert_eq!(new["spec"]["ephemeralContainers"][0]["name"], "e");
     let mut new = pod(&json!({ "spec": { "nodeName": "n" }, "status": { "phase": "Failed", "qosClass": null } }));
-    (POD.subresource("status").expect("a part").prepare_update)(&mut new, &old);
+    (POD.subresource("status").expect("a subresource").prepare_update)(&mut new, &old);
     assert_eq!(new["spec"], old["spec"]);
     assert_eq!(new["status"], json!({ "phase": "Failed", "qosClass": "BestEffort" }));
 }

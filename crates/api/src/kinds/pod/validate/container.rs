@@ -1,5 +1,6 @@
-//! Containers: regular ones, init containers (also those that go on running), ephemeral ones.
-//! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#Container>.
+//! Validation of regular, init (including sidecar) and ephemeral containers.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#Container>.
 
 use std::collections::BTreeSet;
 
@@ -20,13 +21,13 @@ const PROTOCOLS: &[&str] = &["SCTP", "TCP", "UDP"];
 
 const RESTART_POLICIES: &[&str] = &["Always", "Never", "OnFailure"];
 
-/// Most exit codes that a rule names.
+/// Maximum number of exit codes in a restart rule.
 const EXIT_CODES_MAX: usize = 255;
 
-/// Most rules of a container.
+/// Maximum number of restart rules per container.
 const RULES_MAX: usize = 20;
 
-/// Fields that only a container of the pod's own may have.
+/// Fields forbidden in ephemeral containers.
 const NOT_EPHEMERAL: &[&str] = &[
     "ports",
     "resources",
@@ -39,13 +40,13 @@ const NOT_EPHEMERAL: &[&str] = &[
     "lifecycle",
 ];
 
-/// Fields that mean something only while a container goes on running.
+/// Fields forbidden in init containers that are not sidecars.
 const ONLY_RUNNING: &[&str] = &["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"];
 
-/// Names in use: of regular containers, and of these and init containers.
+/// The container names seen so far.
 type Names<'a> = BTreeSet<&'a str>;
 
-/// All containers of a spec.
+/// Validates all containers of a spec.
 pub(super) fn all(scope: &Scope<'_>, path: &Path<'_>, errors: &mut Errors) {
     let mut names = Names::new();
     regular(scope, &mut names, &path.child("containers"), errors);
@@ -75,7 +76,7 @@ fn initial<'a>(scope: &Scope<'a>, names: &mut Names<'a>, path: &Path<'_>, errors
         common(scope, container, &path, errors);
         restart_policy(container, RESTART_POLICIES, &path, errors);
         unique(container, names, &path, errors);
-        // They run one after another, so each by itself.
+        // Init containers run one at a time, so their host ports cannot conflict with each other.
         host_ports(std::slice::from_ref(container), list, errors);
         if text(container, "/restartPolicy") == "Always" {
             probe::all(scope, container, &path, errors);
@@ -123,7 +124,7 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// An image's name has no spaces around it; templates have always been let off.
+/// Rejects whitespace around the image name. Templates have always been exempt from this check.
 pub(super) fn has_spaces_around(container: &Value, path: &Path<'_>, errors: &mut Errors) {
     let image = text(container, "/image");
     if image.trim().len() != image.len() {
@@ -182,7 +183,7 @@ fn ports(container: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// No two of these containers want the same port of the host.
+/// Checks that no two of these containers use the same host port.
 fn host_ports(containers: &[Value], path: &Path<'_>, errors: &mut Errors) {
     let mut taken = BTreeSet::new();
     for (index, container) in containers.iter().enumerate() {
@@ -200,7 +201,7 @@ fn host_ports(containers: &[Value], path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// A container's own restart policy, and rules that go before it.
+/// Validates a container's restart policy and the restart rules that take precedence over it.
 fn restart_policy(container: &Value, allowed: &[&str], path: &Path<'_>, errors: &mut Errors) {
     words::optional(container.get("restartPolicy"), allowed, &path.child("restartPolicy"), errors);
     let (rules, list) = (items(container, "/restartPolicyRules"), path.child("restartPolicyRules"));

@@ -1,5 +1,6 @@
-//! Variables of a container's environment, and references to fields. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#environment-variables> and
+//! Validation of container environment variables and downward API references.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#environment-variables> and
 //! <https://kubernetes.io/docs/concepts/workloads/pods/downward-api/>.
 
 use serde_json::Value;
@@ -14,7 +15,7 @@ use crate::{
     quantity::Quantity,
 };
 
-/// Fields of a pod that a variable may have.
+/// Pod fields that an environment variable can reference.
 const FIELDS: &[&str] = &[
     "metadata.name",
     "metadata.namespace",
@@ -27,11 +28,11 @@ const FIELDS: &[&str] = &[
     "status.podIPs",
 ];
 
-/// Fields of a pod that a file may have.
+/// Pod fields that a downward API volume can reference.
 pub(super) const FILE_FIELDS: &[&str] =
     &["metadata.annotations", "metadata.labels", "metadata.name", "metadata.namespace", "metadata.uid"];
 
-/// Fields that any reference may name, before it is asked whether this one may.
+/// All recognized field paths. They are checked first, before the narrower list for the context.
 const KNOWN: &[&str] = &[
     "metadata.annotations",
     "metadata.labels",
@@ -47,7 +48,7 @@ const KNOWN: &[&str] = &[
     "status.hostIPs",
     "status.podIP",
     "status.podIPs",
-    // What clients before v1 called `spec.nodeName`.
+    // The name of `spec.nodeName` before v1.
     "spec.host",
 ];
 
@@ -66,7 +67,7 @@ const SIZES: &[&str] = &["1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", 
 
 type Check = fn(&Value, &Path<'_>, &mut Errors);
 
-/// Sources of a variable's value, and their checks.
+/// The sources of `valueFrom` and their checks.
 const SOURCES: &[(&str, Check)] = &[
     ("fieldRef", |source, path, errors| field_ref(source, FIELDS, path, errors)),
     ("resourceFieldRef", |source, path, errors| resource_ref(source, false, path, errors)),
@@ -75,7 +76,7 @@ const SOURCES: &[(&str, Check)] = &[
     ("fileKeyRef", file_ref),
 ];
 
-/// `env`.
+/// Validates `env`.
 pub(super) fn variables(container: &Value, path: &Path<'_>, errors: &mut Errors) {
     for (index, variable) in items(container, "/env").iter().enumerate() {
         let path = path.index(index);
@@ -106,7 +107,7 @@ fn value_from(variable: &Value, from: &Value, path: &Path<'_>, errors: &mut Erro
     errors.invalid(path, "", why);
 }
 
-/// `envFrom`.
+/// Validates `envFrom`.
 pub(super) fn sources(container: &Value, path: &Path<'_>, errors: &mut Errors) {
     let list = path;
     for (index, source) in items(container, "/envFrom").iter().enumerate() {
@@ -131,7 +132,7 @@ pub(super) fn sources(container: &Value, path: &Path<'_>, errors: &mut Errors) {
 fn object_name(name: &str, path: &Path<'_>, errors: &mut Errors) {
     match name {
         "" => errors.required(path, ""),
-        // A trailing dash is let pass here; upstream checks it as a prefix.
+        // A trailing dash is allowed, because upstream validates the name as a prefix.
         name => all(names::dns1123_subdomain(&names::mask_trailing_dash(name)), name, path, errors),
     }
 }
@@ -158,7 +159,7 @@ fn file_ref(source: &Value, path: &Path<'_>, errors: &mut Errors) {
     unreserved(file, &path.child("path"), errors);
 }
 
-/// Files that variables come from are in volumes that containers can write to.
+/// Checks that each `fileKeyRef` refers to an `emptyDir` volume.
 pub(super) fn file_volumes(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let volumes = indexed(items(spec, "/volumes"), "/name");
     for list in ["initContainers", "containers", "ephemeralContainers"] {
@@ -183,7 +184,7 @@ pub(super) fn file_volumes(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// A reference to a field of the pod.
+/// Validates a `fieldRef`.
 pub(super) fn field_ref(source: &Value, allowed: &[&str], path: &Path<'_>, errors: &mut Errors) {
     let (version, field) = (text(source, "/apiVersion"), text(source, "/fieldPath"));
     if version.is_empty() {
@@ -214,7 +215,7 @@ pub(super) fn field_ref(source: &Value, allowed: &[&str], path: &Path<'_>, error
     }
 }
 
-/// A reference to what a container asks for; one in a volume has to name the container.
+/// Validates a `resourceFieldRef`. In a volume, it must name the container.
 pub(super) fn resource_ref(source: &Value, in_volume: bool, path: &Path<'_>, errors: &mut Errors) {
     let resource = text(source, "/resource");
     let huge = HUGE_PAGES.iter().any(|prefix| resource.starts_with(prefix));

@@ -1,5 +1,6 @@
-//! Where a container sees the pod's volumes. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#volumes-1>.
+//! Validation of a container's volume mounts and volume devices.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#volumes-1>.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,7 @@ const PROPAGATIONS: &[&str] = &["Bidirectional", "HostToContainer", "None"];
 
 const RECURSIVE: &[&str] = &["Disabled", "Enabled", "IfPossible"];
 
-/// `volumeMounts`.
+/// Validates `volumeMounts`.
 pub(super) fn mounts(scope: &Scope<'_>, container: &Value, path: &Path<'_>, errors: &mut Errors) {
     let mut places = BTreeSet::new();
     let devices = items(container, "/volumeDevices");
@@ -38,7 +39,7 @@ pub(super) fn mounts(scope: &Scope<'_>, container: &Value, path: &Path<'_>, erro
         if device_paths.contains(place) {
             errors.invalid(&path.child("mountPath"), place, "must not already exist as a path in volumeDevices");
         }
-        // Upstream leaves the index out of the paths below.
+        // Upstream omits the index from the error paths of these checks.
         sub_path(mount, list, &path, errors);
         propagation(mount, container, list, errors);
     }
@@ -76,7 +77,7 @@ fn propagation(mount: &Value, container: &Value, list: &Path<'_>, errors: &mut E
     }
 }
 
-/// `volumeDevices`.
+/// Validates `volumeDevices`.
 pub(super) fn devices(scope: &Scope<'_>, container: &Value, path: &Path<'_>, errors: &mut Errors) {
     let mounts = items(container, "/volumeMounts");
     let devices = items(container, "/volumeDevices");

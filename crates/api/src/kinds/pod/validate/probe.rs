@@ -1,5 +1,6 @@
-//! Probes and lifecycle handlers of a container. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#Probe>.
+//! Validation of a container's probes and lifecycle hooks.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#Probe>.
 
 use serde_json::Value;
 
@@ -12,14 +13,14 @@ use crate::field::{Errors, Path};
 
 type Check = fn(&Scope<'_>, &Value, &Path<'_>, &mut Errors);
 
-/// Handlers in the order they are looked at, and their checks.
+/// Handler types in validation order, and their checks.
 const HANDLERS: &[(&str, Check)] =
     &[("exec", exec), ("httpGet", http_get), ("tcpSocket", tcp_socket), ("grpc", grpc), ("sleep", sleep)];
 
 const NUMBERS: &[&str] =
     &["initialDelaySeconds", "timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold"];
 
-/// All of a container that goes on running.
+/// Validates the probes and hooks of a regular or sidecar container.
 pub(super) fn all(scope: &Scope<'_>, container: &Value, path: &Path<'_>, errors: &mut Errors) {
     let lifecycle = path.child("lifecycle");
     for name in ["postStart", "preStop"] {
@@ -37,7 +38,7 @@ pub(super) fn all(scope: &Scope<'_>, container: &Value, path: &Path<'_>, errors:
     }
 }
 
-/// What a signal is called depends on the system, so that has to be said.
+/// Signal names depend on the operating system, so `spec.os.name` must be set.
 fn stop_signal(scope: &Scope<'_>, signal: &Value, path: &Path<'_>, errors: &mut Errors) {
     if text(scope.spec, "/os/name").is_empty() && signal.as_str().is_some_and(|signal| !signal.is_empty()) {
         errors.forbidden(path, "may not be set for containers with empty `spec.os.name`");

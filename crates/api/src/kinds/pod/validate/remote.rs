@@ -1,5 +1,7 @@
-//! Volumes that are somewhere else: disks of clouds, file systems on the network. Pods name them, and PersistentVolumes, which
-//! have to tell more of Secrets. Paths and words are upstream's. Main type: [`Check`].
+//! Validation of cloud disk and network volume sources in pods and PersistentVolumes, with upstream's field paths and
+//! messages.
+//!
+//! Secret references in a PersistentVolume also need a namespace.
 
 use serde_json::Value;
 
@@ -15,23 +17,23 @@ mod iscsi;
 pub(super) use iscsi::of_pod as iscsi;
 pub(in crate::kinds) use iscsi::{of_volume as iscsi_volume, portal_too_long};
 
-/// Checks a source that lies at the path.
+/// Validates a volume source at a path.
 pub(in crate::kinds) type Check = fn(&Value, &Path<'_>, &mut Errors);
 
-/// Partitions and logical units, both ends inclusive.
+/// The inclusive range of partition numbers and LUNs.
 const UNITS: (i64, i64) = (0, 255);
 
-/// Longest name of a CSI driver.
+/// Maximum length of a CSI driver name.
 const DRIVER_MAX: usize = 63;
 
-/// Longest tenant of Quobyte.
+/// Maximum length of a Quobyte tenant.
 const TENANT_MAX: usize = 64;
 
 fn number(source: &Value, field: &str) -> i64 {
     source.get(field).and_then(Value::as_i64).unwrap_or_default()
 }
 
-/// A disk of a cloud, by the field of its name.
+/// Validates a cloud disk whose ID is in the field `name`.
 fn disk(source: &Value, name: &str, path: &Path<'_>, errors: &mut Errors) {
     required(source, &[name], path, errors);
     let partition = number(source, "partition");
@@ -50,7 +52,7 @@ pub(in crate::kinds) fn aws(source: &Value, path: &Path<'_>, errors: &mut Errors
     disk(source, "volumeID", path, errors);
 }
 
-/// These fields of a reference to a Secret, if there is one.
+/// Requires these fields in `secretRef`, if it is set.
 fn secret(source: &Value, fields: &[&str], path: &Path<'_>, errors: &mut Errors) {
     if let Some(secret) = source.get("secretRef").filter(|secret| secret.is_object()) {
         required(secret, fields, &path.child("secretRef"), errors);
@@ -264,7 +266,7 @@ pub(in crate::kinds) fn csi_volume(source: &Value, path: &Path<'_>, errors: &mut
     }
 }
 
-/// The name of a storage driver.
+/// Validates a CSI driver name.
 pub(in crate::kinds) fn driver(name: &str, path: &Path<'_>, errors: &mut Errors) {
     words::present(name, path, errors);
     if name.len() > DRIVER_MAX {

@@ -1,5 +1,6 @@
-//! What containers ask for and may have at most. Spec:
-//! <https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/> and
+//! Validation of resource requests, limits and claims.
+//!
+//! See <https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/> and
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +20,7 @@ use crate::{
     quantity::Quantity,
 };
 
-/// Names without a domain that resources of containers, quotas and volumes have, beside [`COUNTED`].
+/// Standard resource names of containers, quotas and volumes, besides [`COUNTED`].
 const MEASURED: &[&str] = &[
     "cpu",
     "memory",
@@ -34,7 +35,7 @@ const MEASURED: &[&str] = &[
     "limits.ephemeral-storage",
 ];
 
-/// What is counted.
+/// Standard object count resources.
 const COUNTED: &[&str] = &[
     "pods",
     "resourcequotas",
@@ -53,10 +54,10 @@ const COMPUTE: &[&str] = &["cpu", "memory"];
 
 const HUGE_PAGES: &str = "hugepages-";
 
-/// Checks the name of a resource; adds its errors at the path.
+/// Validates a resource name and reports errors at the path.
 pub(in crate::kinds) type NameCheck = fn(&str, &Path<'_>, &mut Errors);
 
-/// `resources` of a container.
+/// Validates a container's `resources`.
 pub(super) fn of_container(pod_claims: &BTreeSet<&str>, container: &Value, path: &Path<'_>, errors: &mut Errors) {
     if let Some(resources) = container.get("resources") {
         requirements(resources, container_name, path, errors);
@@ -64,7 +65,7 @@ pub(super) fn of_container(pod_claims: &BTreeSet<&str>, container: &Value, path:
     }
 }
 
-/// `resources` of the pod as a whole.
+/// Validates pod-level `resources`.
 pub(super) fn of_pod(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let Some(resources) = spec.get("resources") else { return };
     if resources.get("claims").is_some() {
@@ -90,7 +91,7 @@ fn requirements(resources: &Value, check_name: NameCheck, path: &Path<'_>, error
     }
 }
 
-/// A request is no more than the limit, and the same where the resource cannot be shared.
+/// Checks that a request does not exceed its limit, and equals it if the resource cannot be overcommitted.
 fn within(
     name: &str,
     amount: &Value,
@@ -113,7 +114,7 @@ fn within(
     }
 }
 
-/// Names and amounts.
+/// Validates the names and quantities of a resource list.
 pub(in crate::kinds) fn amounts<'a>(
     list: impl Iterator<Item = (&'a str, &'a Value)>,
     check_name: NameCheck,
@@ -144,7 +145,7 @@ fn amount_of(name: &str, amount: &Value, check_name: NameCheck, path: &Path<'_>,
     }
 }
 
-/// How much there is of a resource: none is owed, and what is counted is whole.
+/// Checks that a quantity is not negative, and is an integer for object counts and extended resources.
 pub(in crate::kinds) fn amount_value(name: &str, amount: &Value, path: &Path<'_>, errors: &mut Errors) {
     let Ok(quantity) = Quantity::from_json(amount) else { return };
     if quantity.nanos() < 0 {
@@ -160,12 +161,12 @@ fn is_standard(name: &str) -> bool {
     MEASURED.contains(&name) || COUNTED.contains(&name)
 }
 
-/// Whether Kubernetes itself knows the resource, by its name.
+/// Returns whether a resource is native to Kubernetes rather than extended.
 fn is_native(name: &str) -> bool {
     !name.contains('/') || name.contains("kubernetes.io/")
 }
 
-/// Any resource; whether its name is sound.
+/// Validates any resource name and returns whether it is valid.
 pub(in crate::kinds) fn resource_name(name: &str, path: &Path<'_>, errors: &mut Errors) -> bool {
     let before = errors.0.len();
     qualified(name, path, errors);
@@ -179,7 +180,7 @@ pub(in crate::kinds) fn resource_name(name: &str, path: &Path<'_>, errors: &mut 
     errors.0.len() == before
 }
 
-/// A resource that a namespace may have a quota of.
+/// Validates the name of a quota resource.
 pub(in crate::kinds) fn quota_name(name: &str, path: &Path<'_>, errors: &mut Errors) {
     resource_name(name, path, errors);
     let huge = name.trim_start_matches("requests.").starts_with(HUGE_PAGES);
@@ -188,7 +189,7 @@ pub(in crate::kinds) fn quota_name(name: &str, path: &Path<'_>, errors: &mut Err
     }
 }
 
-/// A resource that a container may ask for.
+/// Validates the name of a container resource.
 pub(in crate::kinds) fn container_name(name: &str, path: &Path<'_>, errors: &mut Errors) {
     resource_name(name, path, errors);
     if !name.contains('/') {
@@ -209,7 +210,7 @@ fn pod_name(name: &str, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// The pod asks for at least what its containers ask for together, and allows each what it allows itself.
+/// Checks that pod-level requests cover the containers' total, and that no container limit exceeds the pod-level limit.
 fn consistent(spec: &Value, resources: &Value, path: &Path<'_>, errors: &mut Errors) {
     let requests = path.child("requests");
     for (name, sum) in amounts::requests(spec) {
@@ -234,8 +235,7 @@ fn consistent(spec: &Value, resources: &Value, path: &Path<'_>, errors: &mut Err
     }
 }
 
-/// `resourceClaims` of the pod.
-/// Returns the names of the claims.
+/// Validates the pod's `resourceClaims` and returns their names.
 pub(super) fn pod_claims<'a>(spec: &'a Value, path: &Path<'_>, errors: &mut Errors) -> BTreeSet<&'a str> {
     let mut seen = BTreeSet::new();
     let claims = items(spec, "/resourceClaims");
@@ -266,7 +266,7 @@ pub(super) fn pod_claims<'a>(spec: &'a Value, path: &Path<'_>, errors: &mut Erro
     seen
 }
 
-/// `claims` of a container: each once, and one of the pod's.
+/// Checks that a container's `claims` are unique and refer to claims of the pod.
 fn claims(known: &BTreeSet<&str>, resources: &Value, path: &Path<'_>, errors: &mut Errors) {
     let mut requests: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     let claims = items(resources, "/claims");
@@ -294,7 +294,7 @@ fn claims(known: &BTreeSet<&str>, resources: &Value, path: &Path<'_>, errors: &m
     }
 }
 
-/// `resizePolicy` of a container.
+/// Validates a container's `resizePolicy`.
 pub(super) fn resize_policy(spec: &Value, container: &Value, path: &Path<'_>, errors: &mut Errors) {
     let policies = items(container, "/resizePolicy");
     let mut seen = BTreeSet::new();

@@ -1,5 +1,6 @@
-//! Where a pod may run: tolerations, affinity, spreading. Spec:
-//! <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/>,
+//! Validation of tolerations, affinity and topology spread constraints.
+//!
+//! See <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/> and
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/>.
 
 use std::collections::{BTreeMap, HashSet};
@@ -21,7 +22,7 @@ const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 
-/// A list of tolerations.
+/// Validates a list of tolerations.
 pub(in crate::kinds) fn tolerations(list: &[Value], path: &Path<'_>, errors: &mut Errors) {
     for (index, toleration) in list.iter().enumerate() {
         let path = path.index(index);
@@ -56,7 +57,7 @@ pub(in crate::kinds) fn tolerations(list: &[Value], path: &Path<'_>, errors: &mu
     }
 }
 
-/// `affinity`.
+/// Validates `affinity`.
 pub(super) fn affinity(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let Some(affinity) = spec.get("affinity") else { return };
     if let Some(node) = affinity.get("nodeAffinity") {
@@ -78,12 +79,12 @@ fn node_affinity(affinity: &Value, path: &Path<'_>, errors: &mut Errors) {
         let path = list.index(index);
         weight(preferred, &path, errors);
         let none = Value::Null;
-        // Values that no label can have have always been let pass where they only prefer.
+        // Invalid label values have always been accepted in preferred terms.
         node_term(preferred.get("preference").unwrap_or(&none), false, &path.child("preference"), errors);
     }
 }
 
-/// A selector of nodes that has to match.
+/// Validates a required node selector.
 pub(in crate::kinds) fn node_selector(selector: &Value, path: &Path<'_>, errors: &mut Errors) {
     let (list, terms) = (path.child("nodeSelectorTerms"), items(selector, "/nodeSelectorTerms"));
     if terms.is_empty() {
@@ -184,7 +185,7 @@ fn pod_term(term: &Value, path: &Path<'_>, errors: &mut Errors) {
     qualified(key, &path.child("topologyKey"), errors);
 }
 
-/// `matchLabelKeys` and `mismatchLabelKeys` of an affinity term.
+/// Validates `matchLabelKeys` and `mismatchLabelKeys` of an affinity term.
 fn keys(term: &Value, path: &Path<'_>, errors: &mut Errors) {
     for name in ["matchLabelKeys", "mismatchLabelKeys"] {
         let (keys, path) = (items(term, &format!("/{name}")), path.child(name));
@@ -198,7 +199,7 @@ fn keys(term: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
     let selected = selected(term);
     for (index, key) in items(term, "/matchLabelKeys").iter().enumerate() {
-        // Once for the key itself, which a new pod's selector has been given.
+        // One occurrence is expected, because the key is merged into the selector on create.
         if selected.get(key.as_str().unwrap_or_default()).is_some_and(|times| *times > 1) {
             errors.invalid(&path.index(index), key.clone(), "exists in both matchLabelKeys and labelSelector");
         }
@@ -210,7 +211,7 @@ fn keys(term: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// How often a rule's selector names each label.
+/// Counts how often each label key occurs in a rule's selector.
 fn selected(rule: &Value) -> BTreeMap<&str, usize> {
     let labels = rule.pointer("/labelSelector/matchLabels").and_then(Value::as_object).into_iter().flatten();
     let mut times: BTreeMap<&str, usize> = labels.map(|(key, _)| (key.as_str(), 1)).collect();
@@ -220,7 +221,7 @@ fn selected(rule: &Value) -> BTreeMap<&str, usize> {
     times
 }
 
-/// `topologySpreadConstraints`; `of_pod`: their keys have been put into the selectors.
+/// Validates `topologySpreadConstraints`. `of_pod` means that `matchLabelKeys` are already merged into the selectors.
 pub(super) fn spread(spec: &Value, of_pod: bool, path: &Path<'_>, errors: &mut Errors) {
     let constraints = items(spec, "/topologySpreadConstraints");
     let id = |constraint| (text(constraint, "/topologyKey"), text(constraint, "/whenUnsatisfiable"));

@@ -1,5 +1,6 @@
-//! As whom and with what rights containers run. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#security-context>.
+//! Validation of pod and container security contexts.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#security-context>.
 
 use std::collections::BTreeSet;
 
@@ -13,17 +14,17 @@ use crate::field::{Errors, Path};
 
 const PROFILES: &[&str] = &["Localhost", "RuntimeDefault", "Unconfined"];
 
-/// Longest path of a file.
+/// Maximum length of an AppArmor profile name.
 const PROFILE_MAX: usize = 4095;
 
-/// Longest name of a kernel parameter.
+/// Maximum length of a sysctl name.
 const SYSCTL_MAX: usize = 253;
 
-/// Kernel parameters of the network and of inter-process communication, by their beginnings.
+/// Prefixes of the sysctls of the network namespace. The next list is for the IPC namespace.
 const NETWORK: &[&str] = &["net."];
 const COMMUNICATION: &[&str] = &["kernel.sem", "kernel.shm", "kernel.msg", "fs.mqueue."];
 
-/// `securityContext` of a pod.
+/// Validates a pod's `securityContext`.
 pub(super) fn of_pod(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let Some(context) = spec.get("securityContext") else { return };
     for field in ["fsGroup", "runAsUser", "runAsGroup"] {
@@ -50,7 +51,7 @@ pub(super) fn of_pod(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     app_armor(context, &path.child("appArmorProfile"), errors);
 }
 
-/// `securityContext` of a container.
+/// Validates a container's `securityContext`.
 pub(super) fn of_container(spec: &Value, container: &Value, path: &Path<'_>, errors: &mut Errors) {
     let Some(context) = container.get("securityContext") else { return };
     for field in ["runAsUser", "runAsGroup"] {
@@ -75,12 +76,12 @@ pub(super) fn of_container(spec: &Value, container: &Value, path: &Path<'_>, err
     app_armor(context, &path.child("appArmorProfile"), errors);
 }
 
-/// A pod with users of its own shares no other namespace with the host.
+/// A pod in a user namespace may not use the host's network, PID or IPC namespace.
 pub(super) fn user_namespace(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     if spec.get("hostUsers") != Some(&Value::Bool(false)) {
         return;
     }
-    // The odd capitals are upstream's.
+    // The inconsistent capitalization matches upstream.
     for (field, told) in [("hostNetwork", "hostNetwork"), ("hostPID", "HostPID"), ("hostIPC", "HostIPC")] {
         if spec.get(field) == Some(&Value::Bool(true)) {
             errors.forbidden(&path.child(told), "when `pod.Spec.HostUsers` is false");

@@ -1,11 +1,11 @@
-//! Errors of pods, each beside what causes it.
+//! Tests of pod validation.
 
 use serde_json::{Value, json};
 
 use super::super::{super::Kind, POD, tests::made};
 use crate::field::{Errors, Path};
 
-/// The errors of a sound pod that this was merged into, after it was filled in.
+/// Merges `change` into a valid pod, applies defaults and asserts the errors.
 fn check(change: Value, expect: &[&str]) {
     let mut pod = json!({
         "metadata": { "name": "p", "namespace": "n" },
@@ -24,7 +24,7 @@ fn spec(spec: Value, expect: &[&str]) {
     check(json!({ "spec": spec }), expect);
 }
 
-/// As the only container, beside its name and image.
+/// Asserts the errors of a pod whose only container has these extra fields.
 fn container(mut fields: Value, expect: &[&str]) {
     for (name, value) in [("name", "a"), ("image", "i:1")] {
         fields.as_object_mut().expect("an object").entry(name).or_insert_with(|| value.into());
@@ -34,7 +34,7 @@ fn container(mut fields: Value, expect: &[&str]) {
 
 const LABEL: &str = "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must start and end with an alphanumeric character (e.g. 'my-name',  or '123-abc', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?')";
 #[test]
-fn a_pod_needs_a_container_with_a_name_and_an_image() {
+fn requires_container_with_name_and_image() {
     spec(json!({}), &[]);
     spec(json!({ "containers": null }), &["spec.containers: Required value"]);
     spec(
@@ -55,7 +55,7 @@ fn a_pod_needs_a_container_with_a_name_and_an_image() {
 }
 
 #[test]
-fn words_are_among_those_known() {
+fn rejects_unknown_enum_values() {
     spec(
         json!({ "restartPolicy": "Sometimes" }),
         &[r#"spec.restartPolicy: Unsupported value: "Sometimes": supported values: "Always", "OnFailure", "Never""#],
@@ -85,7 +85,7 @@ fn words_are_among_those_known() {
 }
 
 #[test]
-fn ports_have_sound_names_and_numbers() {
+fn validates_port_names_and_numbers() {
     let port = |port: Value, expect: &[&str]| container(json!({ "ports": [port] }), expect);
     port(json!({ "containerPort": 80, "name": "http" }), &[]);
     port(json!({}), &["spec.containers[0].ports[0].containerPort: Required value"]);
@@ -128,7 +128,7 @@ fn ports_have_sound_names_and_numbers() {
     );
 }
 #[test]
-fn probes_have_one_handler_and_sound_numbers() {
+fn validates_probe_handlers_and_numbers() {
     let probe = |probe: Value, expect: &[&str]| container(json!({ "livenessProbe": probe }), expect);
     probe(json!({ "exec": { "command": ["x"] } }), &[]);
     probe(json!({}), &["spec.containers[0].livenessProbe: Required value: must specify a handler type"]);
@@ -175,7 +175,7 @@ fn probes_have_one_handler_and_sound_numbers() {
 }
 
 #[test]
-fn a_request_is_no_more_than_its_limit() {
+fn request_cannot_exceed_limit() {
     let resources = |resources: Value, expect: &[&str]| container(json!({ "resources": resources }), expect);
     resources(json!({ "requests": { "cpu": "1" }, "limits": { "cpu": "1" } }), &[]);
     resources(
@@ -221,7 +221,7 @@ fn a_request_is_no_more_than_its_limit() {
 }
 
 #[test]
-fn init_containers_that_end_have_no_probes() {
+fn non_sidecar_init_containers_reject_probes() {
     let init = |fields: Value, expect: &[&str]| {
         let mut all = json!({ "name": "b", "image": "i" });
         crate::patch::merge(&mut all, fields.to_string().as_bytes()).expect("a patch");
@@ -238,7 +238,7 @@ fn init_containers_that_end_have_no_probes() {
 }
 
 #[test]
-fn scheduling_rules_are_sound() {
+fn validates_scheduling_rules() {
     let toleration = |toleration: Value, expect: &[&str]| spec(json!({ "tolerations": [toleration] }), expect);
     toleration(json!({ "operator": "Exists" }), &[]);
     toleration(
@@ -289,7 +289,7 @@ fn scheduling_rules_are_sound() {
 }
 
 #[test]
-fn rights_are_sound() {
+fn validates_security_contexts() {
     spec(
         json!({ "securityContext": { "runAsUser": -1 } }),
         &["spec.securityContext.runAsUser: Invalid value: -1: must be between 0 and 2147483647, inclusive"],
@@ -321,7 +321,7 @@ fn rights_are_sound() {
 }
 
 #[test]
-fn names_and_addresses_are_sound() {
+fn validates_names_and_addresses() {
     spec(json!({ "hostname": "a.b" }), &[r#"spec.hostname: Invalid value: "a.b": must not contain dots"#]);
     spec(
         json!({ "activeDeadlineSeconds": 0 }),
@@ -370,7 +370,7 @@ fn names_and_addresses_are_sound() {
 }
 
 #[test]
-fn a_template_is_checked_where_it_lies() {
+fn template_errors_use_template_path() {
     let owner = Path::new("spec");
     let mut template = json!({ "metadata": { "labels": { "a": "-" } }, "spec": { "containers": [{ "name": "a" }] } });
     super::super::template::default(&mut template);

@@ -1,6 +1,6 @@
-//! Volumes of a pod and where their content comes from. Spec:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/volume/>.
-//! Those that are somewhere else are in `remote`.
+//! Validation of a pod's volumes. Cloud and network sources are in `remote`.
+//!
+//! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/volume/>.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ use crate::{
     quantity::Quantity,
 };
 
-/// Sources in the order they are looked at.
+/// Volume sources in validation order, and their checks.
 const SOURCES: &[(&str, Check)] = &[
     ("emptyDir", empty_dir),
     ("hostPath", host_path),
@@ -60,13 +60,13 @@ const SOURCES: &[(&str, Check)] = &[
 const HOST_PATHS: &[&str] =
     &["", "BlockDevice", "CharDevice", "Directory", "DirectoryOrCreate", "File", "FileOrCreate", "Socket"];
 
-/// Shortest life of a projected token.
+/// Minimum lifetime of a projected token.
 const TOKEN_SECONDS_MIN: i64 = 10 * 60;
 
-/// Longest life of a projected token.
+/// Maximum lifetime of a projected token.
 const TOKEN_SECONDS_MAX: i64 = 1 << 32;
 
-/// Checks all volumes; returns the sound ones, which alone may be mounted.
+/// Validates all volumes and returns the valid ones, which are the only ones that may be mounted.
 pub(super) fn all<'a>(
     spec: &'a Value,
     pod: Option<&'a Value>,
@@ -94,7 +94,7 @@ pub(super) fn all<'a>(
     sound
 }
 
-/// A claim that is made for a volume of this pod is not for another one to use.
+/// Rejects a volume that refers to the claim generated for one of the pod's ephemeral volumes.
 fn claims_of_others(
     volume: &Value,
     ephemeral: &BTreeSet<&str>,
@@ -146,7 +146,7 @@ pub(in crate::kinds) fn host_path(source: &Value, path: &Path<'_>, errors: &mut 
     words::optional(source.get("type"), HOST_PATHS, &path.child("type"), errors);
 }
 
-/// `local`, which only PersistentVolumes have.
+/// Validates `local`, which only PersistentVolumes have.
 pub(in crate::kinds) fn local(source: &Value, path: &Path<'_>, errors: &mut Errors) {
     match text(source, "/path") {
         "" => errors.required(&path.child("path"), ""),
@@ -167,7 +167,7 @@ pub(in crate::kinds) fn nfs(source: &Value, path: &Path<'_>, errors: &mut Errors
     }
 }
 
-/// A Secret or ConfigMap as files.
+/// Validates a Secret or ConfigMap volume.
 fn keyed(source: &Value, name: &str, path: &Path<'_>, errors: &mut Errors) {
     required(source, &[name], path, errors);
     mode(source.get("defaultMode"), &path.child("defaultMode"), errors);
@@ -183,7 +183,7 @@ fn key_to_path(item: &Value, path: &Path<'_>, errors: &mut Errors) {
 
 fn downward(source: &Value, path: &Path<'_>, errors: &mut Errors) {
     mode(source.get("defaultMode"), &path.child("defaultMode"), errors);
-    // Upstream leaves the list and its index out of the paths.
+    // Upstream omits `items` and the index from these error paths.
     items(source, "/items").iter().for_each(|file| downward_file(file, path, errors));
 }
 
@@ -231,7 +231,7 @@ fn projected(volume: &Value, path: &Path<'_>, errors: &mut Errors) {
             }
         }
         if let Some(token) = source.get("serviceAccountToken") {
-            // Upstream tells of this path as if it were the volume's.
+            // Upstream reports errors in the token's `path` at the volume level.
             service_account_token(token, &own.child("serviceAccountToken"), &path.child("path"), errors);
         }
         if let Some(bundle) = source.get("clusterTrustBundle") {

@@ -1,4 +1,4 @@
-//! What containers say twice, in vain or ambiguously. Main function: [`tell`].
+//! Warnings about duplicate, ineffective or ambiguous container settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,13 +10,13 @@ use crate::{
     meta,
 };
 
-/// Annotation that became a container's `seccompProfile`; its name follows.
+/// The prefix of the annotation replaced by a container's `seccompProfile`.
 const SECCOMP: &str = "container.seccomp.security.alpha.kubernetes.io/";
 
-/// Annotation that became a container's `appArmorProfile`; its name follows.
+/// The prefix of the annotation replaced by a container's `appArmorProfile`.
 const APPARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 
-/// Warnings of all containers of a pod.
+/// Adds the warnings for all containers of a pod.
 pub(super) fn tell(place: &Place, pod: &Value, spec: &Value, told: &mut Vec<String>) {
     let lists = ["initContainers", "containers", "ephemeralContainers"];
     let all = lists.iter().flat_map(|list| {
@@ -76,7 +76,7 @@ fn port_conflicts(ports: &[Port<'_>], told: &mut Vec<String>) {
     }
 }
 
-/// Annotations of the pod that meant a container.
+/// Warns about deprecated per-container annotations.
 fn annotations(place: &Place, pod: &Value, spec: &Value, container: &Value, told: &mut Vec<String>) {
     let of = |prefix: &str| {
         let name = format!("{prefix}{}", text(container, "/name"));
@@ -87,7 +87,7 @@ fn annotations(place: &Place, pod: &Value, spec: &Value, container: &Value, told
     {
         told.push(place.of_annotation(&name, SECCOMP_GONE));
     }
-    // A pod's own annotations are made fields.
+    // On a pod, as opposed to a template, these annotations are converted to fields.
     if place.template
         && container.pointer("/securityContext/appArmorProfile").is_none()
         && let Some((name, value)) = of(APPARMOR)
@@ -98,7 +98,7 @@ fn annotations(place: &Place, pod: &Value, spec: &Value, container: &Value, told
     }
 }
 
-/// Does a profile say what an annotation says?
+/// Returns whether an AppArmor profile is equivalent to an annotation value.
 fn means(profile: Option<&Value>, annotation: &str) -> bool {
     let Some(profile) = profile else { return false };
     match (text(profile, "/type"), annotation) {
@@ -108,7 +108,7 @@ fn means(profile: Option<&Value>, annotation: &str) -> bool {
     }
 }
 
-/// A variable may build on one of the same name before it, and only then means both.
+/// Warns about duplicate variables, unless the later one extends the earlier one through `$(NAME)`.
 fn variables(container: &Value, path: &str, told: &mut Vec<String>) {
     let (all, mut seen) = (items(container, "/env"), BTreeSet::new());
     for (index, one) in all.iter().enumerate() {
@@ -122,7 +122,7 @@ fn variables(container: &Value, path: &str, told: &mut Vec<String>) {
     }
 }
 
-/// A port of any container.
+/// A container port and its field path.
 struct Port<'p> {
     at: String,
     port: &'p Value,

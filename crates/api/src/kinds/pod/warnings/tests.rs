@@ -1,4 +1,4 @@
-//! What is told of pods and of templates of them.
+//! Tests of pod and pod template warnings.
 
 use serde_json::json;
 
@@ -10,7 +10,7 @@ fn check(name: &str, spec: Value, expect: &[&str]) {
 }
 
 #[test]
-fn tells_what_is_hardly_meant() {
+fn warns_about_likely_mistakes() {
     let with = |fields: Value| json!({ "containers": [fields] });
     check("p", with(json!({ "env": [{ "name": "A" }, { "name": "B" }] })), &[]);
     check(
@@ -63,7 +63,7 @@ fn told(template_of: &Value) -> Vec<String> {
 }
 
 #[test]
-fn a_variable_may_build_on_the_one_before_it() {
+fn env_var_may_extend_earlier_definition() {
     let env = |second: Value| json!({ "spec": { "containers": [{ "env": [{ "name": "A", "value": "1" }, second] }] } });
     let hidden = r#"template.spec.containers[0].env[1]: hides previous definition of "A", which may be dropped when using apply"#;
     assert_eq!(told(&env(json!({ "name": "A", "value": "$(A).b" }))), [""; 0]);
@@ -77,7 +77,7 @@ fn a_variable_may_build_on_the_one_before_it() {
 }
 
 #[test]
-fn ports_of_all_containers_are_held_against_each_other() {
+fn compares_ports_across_containers() {
     let spec = json!({ "initContainers": [{ "ports": [{ "containerPort": 1, "name": "a", "hostPort": 5 }] }],
         "containers": [{ "ports": [
             { "containerPort": 1, "name": "a", "protocol": "TCP" }, { "containerPort": 1, "protocol": "UDP" },
@@ -101,7 +101,7 @@ fn ports_of_all_containers_are_held_against_each_other() {
 }
 
 #[test]
-fn files_of_a_volume_may_lie_in_each_others_way() {
+fn warns_about_overlapping_volume_paths() {
     let files = |paths: &[&str]| paths.iter().map(|path| json!({ "key": "k", "path": path })).collect::<Vec<_>>();
     let volumes = json!([
         { "name": "a", "configMap": { "name": "m", "items": files(&["x", "xy", "x/y"]) } },
@@ -119,7 +119,7 @@ fn files_of_a_volume_may_lie_in_each_others_way() {
 }
 
 #[test]
-fn places_are_told_by_names_and_selectors_that_work() {
+fn warns_about_deprecated_labels_and_invalid_selectors() {
     let preferred =
         json!([{ "preference": { "matchExpressions": [{ "key": "beta.kubernetes.io/os", "values": ["-"] }] } }]);
     let spec = json!({
@@ -146,7 +146,7 @@ fn places_are_told_by_names_and_selectors_that_work() {
 }
 
 #[test]
-fn annotations_that_became_fields_do_nothing() {
+fn warns_about_annotations_replaced_by_fields() {
     let annotations = json!({ "security.alpha.kubernetes.io/sysctls": "", "container.apparmor.security.beta.kubernetes.io/c": "unconfined",
         "container.seccomp.security.alpha.kubernetes.io/c": "" });
     let pod = |spec: Value| json!({ "metadata": { "annotations": annotations }, "spec": spec });

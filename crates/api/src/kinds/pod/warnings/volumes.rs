@@ -1,4 +1,4 @@
-//! Sources of volumes that are on their way out, and files of a volume that lie in each other's way. Main function: [`tell`].
+//! Warnings about deprecated volume sources and overlapping file paths in a volume.
 
 use serde_json::Value;
 
@@ -12,7 +12,7 @@ use crate::{
     },
 };
 
-/// Sources, what messages call them, and what these say.
+/// Deprecated sources: field, name in messages, and warning.
 const GONE: &[(&str, &str, &str)] = &[
     ("photonPersistentDisk", "photonPersistentDisk", "deprecated in v1.11, non-functional in v1.16+"),
     ("gitRepo", "gitRepo", "deprecated in v1.11, and disabled by default in v1.33+"),
@@ -25,7 +25,7 @@ const GONE: &[(&str, &str, &str)] = &[
     ("rbd", "rbd", "deprecated in v1.28, non-functional in v1.31+"),
 ];
 
-/// Warnings of a pod's volumes; `path` is that of its spec.
+/// Adds the warnings for a pod's volumes. `path` is the path of the spec.
 pub(super) fn tell(volumes: &[Value], path: &str, told: &mut Vec<String>) {
     for (index, volume) in volumes.iter().enumerate() {
         for (_, name, why) in GONE.iter().filter(|(field, ..)| volume.get(*field).is_some()) {
@@ -39,7 +39,7 @@ pub(super) fn tell(volumes: &[Value], path: &str, told: &mut Vec<String>) {
     volumes.iter().for_each(|volume| overlaps(volume, told));
 }
 
-/// A file, and what puts it there where several things may.
+/// A file in a volume, and its description for messages.
 struct File<'v> {
     path: &'v str,
     shown: String,
@@ -65,7 +65,7 @@ fn overlaps(volume: &Value, told: &mut Vec<String>) {
     collisions(name, "Projected", &all, told);
 }
 
-/// `ConfigMap "a"`.
+/// Describes a source, such as `ConfigMap "a"`.
 fn of(source: &Value, named: &str, called: &str) -> String {
     match source.get(named).and_then(Value::as_str) {
         _ if named.is_empty() => called.to_owned(),
@@ -107,7 +107,7 @@ fn projected(source: &Value) -> Vec<File<'_>> {
     all
 }
 
-/// Files of the same path, or below one another.
+/// Warns about files whose paths are equal or nested.
 fn collisions(volume: &str, source: &str, files: &[File<'_>], told: &mut Vec<String>) {
     let below = |file: usize, other: usize| {
         files[file].path.strip_prefix(files[other].path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))

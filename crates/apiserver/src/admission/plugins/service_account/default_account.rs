@@ -1,5 +1,5 @@
-//! Waiting for the ServiceAccount that every namespace gets: who makes a namespace and a pod in one go is not refused for being
-//! quicker than the controller. Main function: [`await_default`]. Upstream's admission looks as often.
+//! Waits for a namespace's default ServiceAccount, so that a pod created right after its namespace is not rejected
+//! before the controller has run. Upstream's admission plugin retries the same number of times.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,16 +12,15 @@ use store::Freshness;
 
 use crate::{object, state::ServerState};
 
-/// Looks before the pod is judged as things are.
+/// Number of lookups before admission proceeds without the ServiceAccount.
 const LOOKS: usize = 10;
 
-/// Between two looks.
 const PAUSE: Duration = Duration::from_millis(150);
 
-/// The account of a pod that names none.
+/// The ServiceAccount of a pod that does not specify one.
 const DEFAULT: &str = "default";
 
-/// Returns when the pod's namespace has its default ServiceAccount, if that is the pod's; at the latest after 1.5 s.
+/// Waits up to 1.5 s for the namespace's default ServiceAccount to exist, if the pod uses it.
 pub async fn await_default(shared: &Arc<ServerState>, kind: &Kind, pod: &Value) {
     if kind.kind != POD.kind || !["", DEFAULT].contains(&text(pod, "/spec/serviceAccountName")) {
         return;

@@ -1,5 +1,6 @@
-//! Which secrets a pod may name whose ServiceAccount asks for that: only those that the account lists. Main function: [`check`].
-//! Spec: <https://kubernetes.io/docs/concepts/security/service-accounts/#enforce-mountable-secrets>.
+//! Enforces mountable secrets: if a ServiceAccount opts in, its pods may only reference the secrets that it lists.
+//!
+//! See <https://kubernetes.io/docs/concepts/security/service-accounts/#enforce-mountable-secrets>.
 
 use api::{
     kinds::read::{items, text},
@@ -7,20 +8,20 @@ use api::{
 };
 use serde_json::Value;
 
-/// Annotation of accounts that ask for it.
+/// The annotation with which a ServiceAccount opts in.
 const ANNOTATION: &str = "kubernetes.io/enforce-mountable-secrets";
 
-/// Lists of containers, and how messages call one of each.
+/// The container lists of a new pod, each with the name used in error messages.
 pub(crate) const NEW: &[(&str, &str)] =
     &[("/spec/initContainers", "init container"), ("/spec/containers", "container")];
 
-/// The containers that come later.
+/// The container list that can grow after the pod is created.
 pub(crate) const EPHEMERAL: &[(&str, &str)] = &[("/spec/ephemeralContainers", "ephemeral container")];
 
-/// May a pod of this account name the secrets that it does?
+/// Checks that the pod references only secrets that its ServiceAccount lists.
 ///
 /// # Errors
-/// Upstream's words about the first that the account does not list.
+/// Upstream's message for the first secret that is not listed.
 pub(crate) fn check(account: &Value, pod: &Value, containers: &[(&str, &str)]) -> Result<(), String> {
     if !matches!(meta::annotation(account, ANNOTATION), Some("1" | "t" | "T" | "true" | "TRUE" | "True")) {
         return Ok(());
@@ -67,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_names_only_secrets_of_its_account_where_that_asks_for_it() {
+    fn enforces_mountable_secrets_when_annotated() {
         let account = |enforce: &str| {
             json!({ "metadata": { "name": "sa", "annotations": { ANNOTATION: enforce } },
             "secrets": [{ "name": "own" }], "imagePullSecrets": [{ "name": "pull" }] })

@@ -1,4 +1,4 @@
-//! What steps do to the small world.
+//! Executes steps on the simulated node.
 
 use std::collections::BTreeMap;
 
@@ -95,9 +95,9 @@ impl World {
     }
 
     fn run_sandbox(&mut self, spec: &SandboxSpec) {
-        assert!(self.observed.sandboxes.iter().all(|one| one.attempt != spec.attempt && !one.ready), "one at a time");
+        assert!(self.observed.sandboxes.iter().all(|one| one.attempt != spec.attempt && !one.ready), "only one sandbox is ready at a time");
         let own = self.observed.network.as_ref().map(|network| network.namespace.clone());
-        assert_eq!(spec.namespaces.network, own, "the network it was given");
+        assert_eq!(spec.namespaces.network, own, "the sandbox uses the attached network");
         let (id, attempt, created_at) = (format!("s{}", spec.attempt).into(), spec.attempt, self.now);
         self.observed.sandboxes.push(Sandbox {
             id,
@@ -124,7 +124,7 @@ impl World {
         assert!(!self.observed.containers.iter().any(alive), "{} runs twice", spec.name);
         assert!(
             self.observed.sandboxes.iter().any(|one| one.id == spec.sandbox && one.ready),
-            "it has ground to stand on"
+            "the container's sandbox is ready"
         );
         self.observed.containers.push(Container {
             id: format!("{}-{}", spec.name, spec.attempt).into(),
@@ -179,6 +179,6 @@ impl World {
 
     fn container(&mut self, target: &Target) -> &mut Container {
         let is = |one: &&mut Container| one.name == target.name && one.attempt == target.attempt;
-        self.observed.containers.iter_mut().find(is).expect("the container is there")
+        self.observed.containers.iter_mut().find(is).expect("the container exists")
     }
 }

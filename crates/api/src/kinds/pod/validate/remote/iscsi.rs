@@ -1,4 +1,4 @@
-//! A disk on the network: where it is reached, and the names of both ends. Spec: <https://www.rfc-editor.org/rfc/rfc3721>.
+//! Validation of iSCSI volume sources. See <https://www.rfc-editor.org/rfc/rfc3721>.
 
 use serde_json::Value;
 
@@ -12,7 +12,7 @@ use super::{
 };
 use crate::field::{Errors, Path};
 
-/// Longest text of volume, colon and portal where the initiator has a name of its own.
+/// Maximum length of `<volume name>:<targetPortal>` if `initiatorName` is set.
 const PORTAL_MAX: usize = 64;
 
 /// `iscsi` of a pod.
@@ -26,7 +26,7 @@ pub(in crate::kinds) fn of_volume(source: &Value, path: &Path<'_>, errors: &mut 
     secret(source, &["name"], path, errors);
 }
 
-/// What is wrong where the initiator has a name, and this volume is at this portal.
+/// Returns the error message if the volume name and portal exceed that limit.
 pub(in crate::kinds) fn portal_too_long(source: &Value, volume: &str) -> Option<&'static str> {
     const WHY: &str = "Total length of <volume name>:<iscsi.targetPortal> must be under 64 characters if iscsi.initiatorName is specified.";
     let length = volume.len() + 1 + text(source, "/targetPortal").len();
@@ -48,7 +48,7 @@ fn portal(source: &Value, beginnings: &str, path: &Path<'_>, errors: &mut Errors
     }
 }
 
-/// A name of iSCSI, in one of its three forms.
+/// Validates an iSCSI name in `iqn`, `eui` or `naa` format.
 fn qualified(name: &str, beginnings: &str, path: &Path<'_>, errors: &mut Errors) {
     let known = ["iqn", "eui", "naa"].into_iter().find(|form| name.starts_with(form));
     let sound = match known {
@@ -62,7 +62,7 @@ fn qualified(name: &str, beginnings: &str, path: &Path<'_>, errors: &mut Errors)
     }
 }
 
-/// `iqn.2001-04.com.example:storage`.
+/// Returns whether a name has the form `iqn.2001-04.com.example:storage`.
 fn is_iqn(name: &str) -> bool {
     let Some((authority, own)) = name.strip_prefix("iqn.").and_then(|rest| rest.split_once(':')) else { return false };
     let Some((date, domain)) = authority.split_once('.') else { return false };
@@ -73,7 +73,7 @@ fn is_iqn(name: &str) -> bool {
     dated && !domain.is_empty() && domain.chars().all(plain) && !own.is_empty() && !own.contains(odd)
 }
 
-/// `eui.` or `naa.` and so many letters and digits.
+/// Returns whether an `eui.` or `naa.` name has `count` alphanumeric characters after its prefix.
 fn is_hardware(name: &str, count: usize) -> bool {
     let mut rest = name.chars().skip(3);
     rest.next().is_some() && rest.clone().count() == count && rest.all(|c| c.is_ascii_alphanumeric())

@@ -1,11 +1,11 @@
-//! Errors of what is brought into containers: variables, mounts, volumes.
+//! Validation tests for environment variables, mounts and volumes.
 
 use serde_json::{Value, json};
 
 use super::{container, spec};
 
 #[test]
-fn variables_have_one_source() {
+fn env_var_has_one_source() {
     let env = |variable: Value, expect: &[&str]| container(json!({ "env": [variable] }), expect);
     env(json!({ "name": "A.b-c", "value": "x" }), &[]);
     env(json!({ "value": "x" }), &["spec.containers[0].env[0].name: Required value"]);
@@ -39,7 +39,7 @@ fn variables_have_one_source() {
 }
 
 #[test]
-fn files_with_variables_are_in_volumes_that_can_be_written_to() {
+fn env_files_require_empty_dir_volumes() {
     let check = |from: Value, expect: &[&str]| {
         container(json!({ "env": [{ "name": "A", "valueFrom": { "fileKeyRef": from } }] }), expect);
     };
@@ -57,7 +57,7 @@ fn files_with_variables_are_in_volumes_that_can_be_written_to() {
 }
 
 #[test]
-fn references_name_fields_that_can_be_had() {
+fn validates_field_references() {
     let env = |variable: Value, expect: &[&str]| container(json!({ "env": [variable] }), expect);
     let field = |path: &str, expect: &[&str]| {
         env(json!({ "name": "A", "valueFrom": { "fieldRef": { "fieldPath": path } } }), expect);
@@ -110,7 +110,7 @@ fn references_name_fields_that_can_be_had() {
 }
 
 #[test]
-fn mounts_name_a_volume() {
+fn mounts_require_existing_volume() {
     let mount = |mount: Value, expect: &[&str]| container(json!({ "volumeMounts": [mount] }), expect);
     mount(json!({ "name": "v", "mountPath": "/x", "subPath": "a/b" }), &[]);
     mount(json!({ "name": "w", "mountPath": "/x" }), &[r#"spec.containers[0].volumeMounts[0].name: Not found: "w""#]);
@@ -143,7 +143,7 @@ fn mounts_name_a_volume() {
 }
 
 #[test]
-fn volumes_have_one_sound_source() {
+fn volumes_have_one_valid_source() {
     let volume = |volume: Value, expect: &[&str]| spec(json!({ "volumes": [volume] }), expect);
     volume(json!({ "name": "v", "configMap": { "name": "c" } }), &[]);
     volume(json!({ "emptyDir": {} }), &["spec.volumes[0].name: Required value"]);
