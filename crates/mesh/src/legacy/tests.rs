@@ -136,8 +136,12 @@ fn old_and_current_flags_are_equivalent() {
     for flags in ["--rotate-ca", "--new-authorities", "--rotate-ca --new-authorities"] {
         assert!(matches!(parse(&format!("restore file {flags}")), Command::Restore { new_authorities: true, .. }));
     }
-    let timeouts =
-        [("", Some(300)), ("--limit 9s", Some(9)), ("--node-timeout 9s", Some(9)), ("--limit 9s --node-timeout 8s", None)];
+    let timeouts = [
+        ("", Some(300)),
+        ("--limit 9s", Some(9)),
+        ("--node-timeout 9s", Some(9)),
+        ("--limit 9s --node-timeout 8s", None),
+    ];
     for (flags, expected) in timeouts {
         let Command::Upgrade(args) = parse(&format!("upgrade --run true {flags}")) else { panic!("not `upgrade`") };
         assert_eq!(args.node_timeout().ok().map(|timeout| timeout.as_secs()), expected, "{flags}");
